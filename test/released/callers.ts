@@ -28,7 +28,7 @@ export const replaced = (
   ReturnType<typeof Job.on<Billing>>
 ] => [locks, permits, jobs]
 
-// A double of 0.3, after each of the two steps that docs/upgrading.md offers.
+// A double of 0.3, after each of the two steps that docs/upgrading-earlier.md offers.
 
 const { make } = Permits.on(Billing)
 

@@ -45,7 +45,7 @@ type Fits<A extends B, B> = A
 type Double<T, Names> = T extends unknown ? Pick<T, Names & keyof T> : never`
 
 /**
- * The members that a double of a version must add, as docs/upgrading.md says. They can't become optional, because
+ * The members that a double of a version must add, as docs/upgrading-earlier.md says. They can't become optional, because
  * programs of a later version call them without a check (`callers.ts`). This list must not grow.
  */
 const requiredLater: Readonly<Record<string, Members>> = {
