@@ -3,7 +3,7 @@
  */
 import { assert, describe, it } from "@effect/vitest"
 import { globSync } from "node:fs"
-import { relinked, root, sources } from "../../../site/pages.ts"
+import { examplePages, relinked, root, sources } from "../../../site/pages.ts"
 
 describe("the pages of the site", () => {
   const copy = (line: string, repository?: string) => relinked("docs/backends/redis.md", line, repository)
@@ -12,6 +12,7 @@ describe("the pages of the site", () => {
     assert.strictEqual(copy("[a](../job.md#options)"), "[a](/job.md#options)")
     assert.strictEqual(copy("[b](../../README.md) [c](../../SECURITY.md)"), "[b](/index.md) [c](/security.md)")
     assert.strictEqual(copy("[d](../../examples/)"), "[d](/examples/index.md)")
+    assert.strictEqual(copy("[d](../../examples/README.md)"), "[d](/examples/index.md)")
     assert.strictEqual(copy("[d](../../examples/job)"), "[d](/examples/job.md)")
     assert.strictEqual(copy("[`d`](../../examples/job/main.ts)"), "[`d`](/examples/job.md#maints)")
     assert.strictEqual(copy("[e](../../bench/results/redis.json)"), "[e](/bench/results/redis.json)")
@@ -23,6 +24,13 @@ describe("the pages of the site", () => {
   it("links inside code are not rewritten", () => {
     const code = "```ts\n[e](nowhere.md)\n```\n`[e](nowhere.md)`"
     assert.strictEqual(copy(code), code)
+  })
+
+  it("the README of the examples is their index, and links to each of them once", () => {
+    const pages = new Map(examplePages())
+    const linked = [...pages.get("examples/index.md")!.matchAll(/\]\(\/(.+?)\)/g)].map(([, place = ""]) => place)
+    assert.include(linked, "examples/job.md")
+    assert.sameMembers(["examples/index.md", ...linked], [...pages.keys()])
   })
 
   it("every page in docs is in the sidebar", () => {
