@@ -1,6 +1,6 @@
 /** A running process finds its replica set again, and never takes a lock outside that set. */
 import { assert, it } from "@effect/vitest"
-import { Effect } from "effect"
+import { Clock, Effect } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
 import { backendAt, type Made, patient, tried } from "../../support/backends/storeLocks.ts"
@@ -125,6 +125,25 @@ describeStore(mongodb, () => {
       const running = yield* runningAt(member, "?replicaSet=locks")
       yield* setAt(member)
       yield* untilGranted(running, "k")
+    }))
+
+  it.live("a member that is announced at an unreachable address is not blamed on an election", () =>
+    Effect.gen(function*() {
+      const member = yield* movableAddress
+      const home = yield* setAt(member)
+      member.leadTo(undefined)
+      const url = `mongodb://127.0.0.1:${home}/app?replicaSet=locks&serverSelectionTimeoutMS=2000`
+      const made: Made = Effect.succeed(yield* backendAt(url))
+      // A primary counts as rejected once it has claimed its role for 15 seconds.
+      const end = (yield* Clock.currentTimeMillis) + 22_000
+      while ((yield* Clock.currentTimeMillis) < end) {
+        const outcome = yield* tried(made, "k", 1500)
+        assert.match(outcome, /Unreachable|TimedOut/)
+        assert.notInclude(outcome, "election")
+        yield* Effect.sleep(100)
+      }
+      member.leadTo(home)
+      yield* untilGranted(made, "k")
     }))
 
   it.live("after an outage, the client returns to the member that it discovered, although the URL's address is dead", () =>

@@ -23,6 +23,7 @@ const watched = Effect.fnUntraced(function*(options: object = {}) {
         newDescription: { type, setName, servers: new Map(servers.entries()) }
       })
     },
+    startsOver: () => client.emit("topologyOpening", {}),
     claimsPrimary: () =>
       client.emit("serverHeartbeatSucceeded", { reply: { isWritablePrimary: true, setName: "main" } })
   }
@@ -66,6 +67,18 @@ it.effect("a rejected primary counts only if it claims its role for longer than 
     assert.isUndefined(why())
     yield* claimsFor(1)
     assert.include(why(), "election is older")
+  }))
+
+it.effect("claims from before the driver started over are no sign of a rejected primary", () =>
+  Effect.gen(function*() {
+    const { becomes, claimsPrimary, startsOver, why } = yield* watched()
+    for (let starts = 0; starts < 3; starts++) {
+      startsOver()
+      claimsPrimary()
+      becomes("ReplicaSetNoPrimary", "Unknown")
+      assert.isUndefined(why())
+      yield* TestClock.adjust("30 seconds")
+    }
   }))
 
 it.effect("a standalone server that becomes a secondary is given up, unless the connection is direct", () =>
