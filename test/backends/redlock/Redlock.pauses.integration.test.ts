@@ -47,6 +47,17 @@ describe.skipIf(!isInstalled("redis-server"))("a pause whose end a master has mi
       assert.strictEqual(yield* through(all)(Job.pause("k", "1 minute")), "Paused")
     }))
 
+  it.live("counts as in force while another master is away, and ends when that master is back", () =>
+    Effect.gen(function*() {
+      const all = yield* masters(3)
+      yield* recordOn(all, Date.now())
+      yield* pauseOn(all.slice(2), "first")
+      yield* all[0]!.proxy.refuse
+      assert.strictEqual(yield* through(all)(Job.pause("k", "1 hour")), "AlreadyPaused")
+      yield* all[0]!.proxy.listen
+      yield* operations(yield* backendOn(all)).acquire("caller", { willWait: false })
+    }))
+
   it.live("is ended by resume, with or without a pause in force", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)

@@ -1,0 +1,21 @@
+/** Decides which of a backend's warnings about reduced safety to log. A Redlock master can be down for hours. */
+import type { Acquired } from "../../../LockBackend.ts"
+import type { MaybeDegradedRenewal } from "../../contract/degradedRenewal.ts"
+
+/** The warnings in one backend's latest replies. */
+export class Degradations {
+  /** Grants and renewals are kept apart. A renewal reports fewer faults, so it can't show that a grant's has ended. */
+  private readonly latestOf: Record<"Acquired" | "Renewed", string | undefined> = {
+    Acquired: undefined,
+    Renewed: undefined
+  }
+  /** The warning in the latest reply of either kind, so that a fault which both report is logged once. */
+  private latest: string | undefined
+
+  /** Records a reply, and returns whether it has a warning that should be logged. */
+  isNew({ _tag, degraded }: Acquired | MaybeDegradedRenewal): boolean {
+    const isNew = degraded !== undefined && degraded !== this.latestOf[_tag] && degraded !== this.latest
+    this.latest = this.latestOf[_tag] = degraded
+    return isNew
+  }
+}
