@@ -22,7 +22,8 @@ const postgresWithTls = Effect.gen(function*() {
   }
   appendFileSync(inData("postgresql.conf"), "ssl = on\n")
   yield* Effect.andThen(server.stop, server.start)
-  const query = `migrate=true&sslmode=verify-full&sslrootcert=${encodeURIComponent(inData("server.crt"))}`
+  const table = "table=locks.effect_lock&migrate=true&createSchema=true"
+  const query = `${table}&sslmode=verify-full&sslrootcert=${encodeURIComponent(inData("server.crt"))}`
   return `postgres://postgres@127.0.0.1:${server.port}/postgres?${query}`
 })
 
