@@ -21,7 +21,7 @@ export const logHolder: (
       yield* Effect.sleep("500 millis")
     }
   },
-  Effect.ignore
+  (effect) => Effect.ignore(effect)
 )
 
 /** Runs `notice` after 2 seconds if standard error is a terminal. Elsewhere it stays silent, because cron mails output. */

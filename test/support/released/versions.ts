@@ -49,7 +49,6 @@ export const isBeforeOperators = (version: string): boolean => isBefore(version,
 /** A worker process for one version. Its failures are defects. */
 export interface Version {
   readonly send: <Name extends keyof Commands>(name: Name, request: Commands[Name]) => Effect.Effect<Answers[Name]>
-  readonly pid: number
   readonly kill: Effect.Effect<void>
 }
 
@@ -80,7 +79,7 @@ export const startVersion = Effect.fn(function*(folder: string, flags: ReadonlyA
       yield* child.say(JSON.stringify({ id, do: name, ...request }))
       return yield* Deferred.await(reply)
     })
-  const version: Version = {
+  const version: Version & { readonly pid: number } = {
     send: send as Version["send"],
     pid: child.pid,
     kill: Effect.andThen(child.signal("SIGKILL"), child.ended)
