@@ -1,9 +1,13 @@
 /** The commands of docs/cli.md are run, with `true` for what they start and files for the locks. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { SqlClient } from "effect/sql/SqlClient"
 import { chmodSync, readFileSync } from "node:fs"
 import * as path from "node:path"
+import { on, postgresClient } from "../support/backends/sqlClients.ts"
 import { effectLock, files, isRunning, killAtEnd, run, start } from "../support/commandLine.ts"
+import { postgresProgram, postgresServer } from "../support/servers/PostgresServer.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { until } from "../support/until.ts"
 import { scriptFolder } from "./scriptFolder.ts"
 
@@ -34,6 +38,22 @@ describe("docs/cli.md", { concurrent: true }, () => {
       }))
   }
 })
+
+it.live.skipIf(!isInstalled(postgresProgram))(
+  "with the page's options, a migration takes its lock in a new PostgreSQL database, and public stays empty",
+  () =>
+    Effect.gen(function*() {
+      const { port } = yield* postgresServer()
+      const options = /`(\?table=.+?)`/.exec(page)![1]
+      const env = { EFFECT_LOCK_URL: `postgres://postgres@127.0.0.1:${port}/postgres${options}` }
+      const { code, stderr } = yield* run(["run", "migrate", "--", "true"], { env })
+      assert.strictEqual(code, 0, stderr)
+      const tables = yield* on(yield* postgresClient(port))(
+        SqlClient.use((sql) => sql`SELECT DISTINCT schemaname FROM pg_tables WHERE schemaname IN ('public', 'locks')`)
+      )
+      assert.deepStrictEqual(tables.map(({ schemaname }) => schemaname), ["locks"])
+    })
+)
 
 describe("the script that locks itself", { concurrent: true }, () => {
   const [plain, underNohup] = page.split("\n").filter((line) => line.startsWith(`[ "$EFFECT_LOCK_KEY"`))
