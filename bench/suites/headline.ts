@@ -12,7 +12,7 @@ import { postgresParts } from "./postgres.ts"
 import { isWanted, type Selection, type Suite } from "./Suite.ts"
 
 /** The quoted contestants, each beside the best peer of the published table. Three runs of all peers would take long. */
-export const quotedSelection = (): Selection => {
+const quotedSelection = (): Selection => {
   const { tables }: Results = JSON.parse(readFileSync(new URL("../results/distance.json", import.meta.url), "utf8"))
   const selection = new Map<string, Set<string>>()
   const add = (id: string, name: string) => selection.set(id, (selection.get(id) ?? new Set<string>()).add(name))
