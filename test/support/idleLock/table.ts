@@ -37,8 +37,6 @@ export const describeIdleLock = (name: string, store: Store, { skip = false } = 
           Effect.gen(function*() {
             const contenders = Array.from({ length: 4 }, () => ({ hold, schedule }))
             const { idleShare, longestWait } = yield* contend(time, open, { contenders, key, millis })
-              process.stdout.write(`${name} ${key} ${idleShare.toFixed(2)} ${longestWait.toFixed(0)}\n`)
-            }
             assert.isAtMost(idleShare, maxIdleShare, "the share of the time in which the lock was free, but wanted")
             assert.isAtMost(longestWait, maxWait, "the longest wait")
           }))
