@@ -125,6 +125,18 @@ describe("a renewal's warning", () => {
       assert.isUndefined(yield* renewal)
     }))
 
+  it.effect("keeps the grant's words for a frozen node whose first connection times out later", () =>
+    Effect.gen(function*() {
+      const { failIdentify, grant, renewal, state } = yield* setUp(10)
+      state.connections = 0
+      state.renewal = "silent"
+      failIdentify(() => timeout)
+      yield* grant()
+      failIdentify(() => new Unreachable({ detail: "no connection to n2" }))
+      assert.strictEqual(yield* grant(), warning("n2 does not answer"))
+      assert.strictEqual(yield* renewal, warning("n2 does not answer"))
+    }))
+
   it.effect("does not name a node that replies with errors", () =>
     Effect.gen(function*() {
       const { change, grant, renewal, state } = yield* setUp(0)
