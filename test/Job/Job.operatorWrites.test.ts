@@ -90,6 +90,23 @@ describe.each(Object.entries(commands))("%s keeps the job's record", (_, command
       assert.deepStrictEqual([yield* ask(call), yield* lastState], [answer, after])
     }))
 
+  it.effect("or else warns, if an outage that begins at any step does not end", () =>
+    Effect.gen(function*() {
+      const outcomes = new Set<string>()
+      for (let at = 1, wasHit = true; wasHit; at++) {
+        const { all, lastState } = yield* afterOneTick(command)
+        const failing: Send = (request, nth) => nth >= at ? Effect.fail(unreachable("acquire")) : request
+        const { ask, lines, sent } = yield* faultyOperatorOf(all, failing)
+        yield* ask(Effect.exit(call))
+        const hasWarned = lines.some((line) => line.includes("may have lost its record"))
+        const isKept = [before, after].includes((yield* lastState) ?? "")
+        assert.isTrue(isKept || hasWarned, `at request ${at}`)
+        outcomes.add(`${isKept ? "kept" : "lost"}, ${hasWarned ? "warned" : "silent"}`)
+        wasHit = sent() >= at
+      }
+      assert.includeMembers([...outcomes], ["kept, silent", "lost, warned"])
+    }))
+
   for (const [name, faultAt] of Object.entries(faults)) {
     it.effect.each(timeouts)(`after ${name} at any step, with the options %j`, (options) =>
       Effect.gen(function*() {
