@@ -112,10 +112,12 @@ describe.each(Object.entries(commands))("%s keeps the job's record", (_, command
       Effect.gen(function*() {
         for (let at = 1, wasHit = true; wasHit; at++) {
           const { all, lastState } = yield* afterOneTick(command)
-          const { ask, sent } = yield* faultyOperatorOf(all, faultAt(at))
+          const { ask, lines, sent } = yield* faultyOperatorOf(all, faultAt(at))
           const { _tag } = yield* ask(Effect.exit(Effect.provideService(call, LockDefaults, options)))
           // A read outside of the write is not retried, so the call may fail before or after it has written.
           assert.include(_tag === "Success" ? [after] : [before, after], yield* lastState, `at request ${at}`)
+          // After a lost request, the record can depend on a retry in the background, so a warning is justified.
+          if (name === "a lost reply") assert.notInclude(lines.join(), "may have lost", `at request ${at}`)
           wasHit = sent() >= at
         }
       }))
