@@ -1,5 +1,5 @@
 /**
- * A free lock reaches its waiter, on real servers in virtual time. `Lock.idle` has the backends that need no server.
+ * A free lock reaches its waiter, on real servers in virtual time.
  *
  * PostgreSQL's `wakeUp: "listen"` is missing, because nothing tells the clock that a notification is on its way.
  */
