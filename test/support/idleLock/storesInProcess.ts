@@ -10,11 +10,11 @@ import { HttpClient, HttpClientResponse } from "effect/http"
 import { MemoryRecords } from "../backends/memoryRecords.ts"
 import { Disk, fileSystemOf, missing, type Step } from "../backends/modelDisk.ts"
 import { sqliteClient } from "../backends/sqlClients.ts"
-import { etcdDouble, type EtcdReply } from "./etcdDouble.ts"
-import { distant, sqlStore, type Store, through } from "./store.ts"
 import { GcsServer } from "../servers/GcsServer.ts"
 import { FakeApi } from "../servers/kubernetesApi.ts"
 import { makeClient } from "../servers/kubernetesClient.ts"
+import { etcdDouble, type EtcdReply } from "./etcdDouble.ts"
+import { distant, sqlStore, type Store, through } from "./store.ts"
 
 const endpoint = "http://127.0.0.1:1"
 
