@@ -5,5 +5,5 @@
 /** The name under which the user has installed the command. */
 export const packageName: string = "effect-lock"
 
-/** Adapts the advice in an error message, such as the version of a driver to install, to that package. */
+/** Adapts an error's advice, such as the version of a driver to install, to the package that ships the command. */
 export const withOwnAdvice = (message: string): string => message

@@ -4,7 +4,7 @@ import type { MaybeDegradedRenewal } from "../../contract/degradedRenewal.ts"
 
 /** The warnings in one backend's latest replies. */
 export class Degradations {
-  /** Grants and renewals are kept apart. A renewal reports fewer faults, so it can't show that a grant's has ended. */
+  /** Grants and renewals are kept apart: a renewal can't detect every fault, so its silence does not end one. */
   private readonly latestOf: Record<"Acquired" | "Renewed", string | undefined> = {
     Acquired: undefined,
     Renewed: undefined
