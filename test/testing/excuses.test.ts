@@ -163,6 +163,35 @@ describe.each(lawsWithRefusal)("%s, if an attempt fails", (id) => {
     }))
 })
 
+describe("ambiguity/acquire-reply-lost, if an attempt fails without an injected fault", () => {
+  const id = "ambiguity/acquire-reply-lost"
+  const failsThirdAttempt: Fault = (real) => {
+    const attempts = new Map<string, number>()
+    const reason = new Unreachable({ detail: "the connection was closed" })
+    return {
+      tryAcquire: (request) =>
+        Effect.suspend(() => {
+          const { key } = request
+          attempts.set(key, (attempts.get(key) ?? 0) + 1)
+          return attempts.get(key) === 3
+            ? Effect.fail(new LockBackendError({ backend: "test", operation: "acquire", key, reason }))
+            : real.tryAcquire(request)
+        })
+    }
+  }
+
+  it.effect("runs again", () =>
+    Effect.map(check(id, failsThirdAttempt), ({ finding, log }) => {
+      assert.strictEqual(finding._tag, "Kept")
+      assert.match(log.join(), /because the backend failed an attempt: expected three attempts; found 4/)
+    }))
+
+  it.effect("is broken if that happens in every run", () =>
+    Effect.map(check(id, failsThirdAttempt, { inEveryRun: true }), ({ finding }) => {
+      assert.strictEqual(finding._tag, "Broken")
+    }))
+})
+
 it.effect("a law that calls the backend directly is broken by an immediate Throttled with an unknown outcome", () => {
   const reason = new Throttled({ detail: "busy", retryAfter: Option.none() })
   const fault: Fault = () => ({

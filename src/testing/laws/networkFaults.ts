@@ -10,7 +10,7 @@ import { drive, mustSucceed, soon } from "./drive.ts"
 import { law } from "./law.ts"
 import { expectStaysHeld, lockOn } from "./leaseHelpers.ts"
 import { faultyNetwork, ifAttemptsWereFast, ifNothingIsLate, type Network } from "./networkHelpers.ts"
-import type { Probe } from "./probe.ts"
+import type { Check, Probe } from "./probe.ts"
 
 export const networkFaults: ReadonlyArray<Law> = [
   law("ambiguity/acquire-reply-lost", "a retry recognises a grant whose reply was lost as its own", function*(probe) {
@@ -19,8 +19,7 @@ export const networkFaults: ReadonlyArray<Law> = [
     yield* faulty.inject({ _tag: "LostReply", as: "reset" }, { operation: "acquire", times: 2 })
     const lease = yield* acquireThrough(probe, faulty, key)
     yield* probe.expectHeldBy(probe.second, key, lease.ownerId, "its attempts were one grant")
-    const attempts = (yield* faulty.calls).filter(({ operation }) => operation === "acquire").length
-    yield* ifAttemptsWereFast(probe, faulty, probe.expect(attempts === 3, "three attempts", `${attempts}`))
+    yield* expectThreeAttempts(probe, faulty)
     yield* lease.release
     yield* ifNothingIsLate(
       probe,
@@ -88,6 +87,18 @@ export const networkFaults: ReadonlyArray<Law> = [
     yield* ifNothingIsLate(probe, faulty, probe.grant(probe.second, key, {}, "it was released"))
   })
 ]
+
+// An attempt can fail without an injected fault, as when a concurrent law's timeout closes a shared connection.
+const expectThreeAttempts = (probe: Probe, faulty: Network): Check =>
+  Effect.flatMap(faulty.calls, (calls) => {
+    const attempts = calls.filter(({ operation }) => operation === "acquire")
+    const hasFailed = attempts.some(({ ended, fault }) => fault === undefined && ended?.outcome === "failure")
+    return probe.excusing(
+      "the backend failed an attempt",
+      Effect.succeed(hasFailed),
+      ifAttemptsWereFast(probe, faulty, probe.expect(attempts.length === 3, "three attempts", `${attempts.length}`))
+    )
+  })
 
 // Waits until the server has answered `count` attempts.
 const attemptsEnded = (server: Network, count: number): Effect.Effect<unknown> =>
