@@ -5,5 +5,8 @@
 /** The name under which the user has installed the command. */
 export const packageName: string = "effect-lock"
 
-/** Adapts an error's advice, such as the version of a driver to install, to the package that ships the command. */
+/**
+ * Returns an error message unchanged, because its advice was written for this package. The package for Effect 3
+ * rewrites that advice, for example to recommend ioredis 5.
+ */
 export const withOwnAdvice = (message: string): string => message

@@ -188,7 +188,8 @@ describe("ambiguity/acquire-reply-lost, if an attempt fails without an injected 
 
   it.effect("is broken if that happens in every run", () =>
     Effect.map(check(id, failsThirdAttempt, { inEveryRun: true }), ({ finding }) => {
-      assert.strictEqual(finding._tag, "Broken")
+      assert(finding._tag === "Broken")
+      assert.match(finding.violation.found, /^no result in 5 runs.*found 4$/)
     }))
 })
 

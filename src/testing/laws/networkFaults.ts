@@ -88,7 +88,8 @@ export const networkFaults: ReadonlyArray<Law> = [
   })
 ]
 
-// An attempt can fail without an injected fault, as when a concurrent law's timeout closes a shared connection.
+// Expects the two attempts whose replies were dropped, and the one that succeeded. A real failure adds a retry, for
+// example when another law's timeout closes the connection that they share. The law then runs again instead of failing.
 const expectThreeAttempts = (probe: Probe, faulty: Network): Check =>
   Effect.flatMap(faulty.calls, (calls) => {
     const attempts = calls.filter(({ operation }) => operation === "acquire")

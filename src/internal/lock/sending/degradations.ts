@@ -4,7 +4,10 @@ import type { MaybeDegradedRenewal } from "../../contract/degradedRenewal.ts"
 
 /** The warnings in one backend's latest replies. */
 export class Degradations {
-  /** Grants and renewals are kept apart: a renewal can't detect every fault, so its silence does not end one. */
+  /**
+   * The warning in the latest grant, and the one in the latest renewal. Renewals report fewer faults than grants. If a
+   * renewal without a warning cleared the grant's warning, the next grant would log the same fault again.
+   */
   private readonly latestOf: Record<"Acquired" | "Renewed", string | undefined> = {
     Acquired: undefined,
     Renewed: undefined
