@@ -43,7 +43,10 @@ describe("inspect, list and break", { concurrent: true }, () => {
       )
       assert.include(words.stdout, "\nstatus: held; the backend does not know how many processes wait\n")
       assert.include(words.stdout, "\nCallers that wait in a holder's own process are not shown.\n")
-      assert.match(words.stdout, /stop and let go: effect-lock break (?!.*--now).*\nIf that holder is known to be dead/)
+      assert.match(
+        words.stdout,
+        /ignores a lost lock goes on\): effect-lock break (?!.*--now).*\nIf that holder is known to be dead/
+      )
       const holder = JSON.parse(json.stdout).holders[0]
       assert.deepStrictEqual([holder.ownerId, holder.metadata.job], [ownerId, "x"])
       assert.match(holder.fencingToken, /^\d+$/)

@@ -105,7 +105,7 @@ describe("a job on the command line", () => {
       yield* reaches("running")
       const [inspected, listed] = yield* Effect.all([command("inspect", "mails"), command("jobs")], { concurrency: 2 })
       assert.match(inspected.stdout, /^To stop that run for good: effect-lock stop .* mails$/m)
-      assert.notInclude(inspected.stdout, "stop and let go")
+      assert.notInclude(inspected.stdout, "To stop the renewals")
       assert.match(listed.stdout, /^JOB +HEALTH +LAST TICK +RESULT +LAST SUCCESS +RUNNING ON\n/)
       assert.match(
         listed.stdout,
