@@ -17,14 +17,17 @@ const backends = {
 
 const operations = operationsWith({ ttl: "10 seconds", budget: "1 second", willWait: true })
 
+const clientOf = (port: number, options: { readonly socketTimeout?: number } = {}) =>
+  Effect.acquireRelease(
+    Effect.sync(() => new Driver(port, "127.0.0.1", options).on("error", () => {})),
+    (client) => Effect.sync(() => client.disconnect())
+  )
+
 describe.skipIf(!isInstalled("redis-server")).concurrent("a dead connection of the user's client", () => {
   for (const [name, make] of Object.entries(backends)) {
     const onDeadConnection = Effect.fnUntraced(function*(options: { readonly socketTimeout?: number }) {
       const proxy = yield* Effect.flatMap(redisServer(), ({ port }) => faultProxy(port, "evalsha"))
-      const client = yield* Effect.acquireRelease(
-        Effect.sync(() => new Driver(proxy.port, "127.0.0.1", options).on("error", () => {})),
-        (client) => Effect.sync(() => client.disconnect())
-      )
+      const client = yield* clientOf(proxy.port, options)
       const locks = operations(yield* make(client))
       let calls = 0
       const attempt = Effect.suspend(() => locks.acquire(`owner-${++calls}`, { key: `key-${calls}` }))
@@ -50,4 +53,25 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a dead connection of t
         assert.notInclude(details.join("\n"), "socketTimeout")
       }))
   }
+
+  it.live("Redlock's warning names the option too, and always in the same words", () =>
+    Effect.gen(function*() {
+      const [first, second, third] = yield* Effect.all([redisServer(), redisServer(), redisServer()])
+      const proxy = yield* faultProxy(third.port, "evalsha")
+      const clients = yield* Effect.forEach([first, second, proxy], ({ port }) => clientOf(port))
+      yield* Effect.forEach(clients, (client) => Effect.promise(() => client.ping()))
+      const nodes = clients.map((client) => ({ client }))
+      const locks = operations(yield* Redlock.make({ nodes, restartGuard: false }))
+      let calls = 0
+      const attempt = Effect.suspend(() => locks.acquire(`owner-${++calls}`, { key: `key-${calls}` }))
+      const failuresOfThird: Array<string> = []
+      // A grant does not wait for the third master, so its connection may be marked only at a later attempt.
+      const noteFailure = Effect.map(Effect.andThen(proxy.silenceMarked, attempt), ({ degraded = "" }) => {
+        const details = degraded.replace(/^.*?failed: /, "").split("; ")
+        failuresOfThird.push(...details.filter((detail) => detail.includes(`:${proxy.port} `)))
+      })
+      yield* until("five warnings", Effect.ignore(noteFailure), () => failuresOfThird.length >= 5)
+      assert.include(failuresOfThird[0], "needs the option socketTimeout")
+      assert.lengthOf([...new Set(failuresOfThird)], 1)
+    }))
 })
