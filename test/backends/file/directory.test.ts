@@ -142,7 +142,7 @@ describe("the lock directory", () => {
       const foreign = (whose: string) =>
         seeing((info, path) => path === whose ? { ...info, uid: Option.some(4711) } : info)
       yield* fs.makeDirectory(directory, { mode: 0o700 })
-      assert.match(yield* refused(directory, foreign(directory)), /belongs to user 4711/)
+      assert.match(yield* refused(directory, foreign(directory)), /belongs to user 4711.*run as that user\. Only if/)
       // Otherwise its owner, who may not write to what root creates, could never use it again.
       assert.deepStrictEqual(yield* entriesWhen(directory, ({ length }) => length === 0), [])
       yield* fs.makeDirectory(`${directory}/tmp`, { mode: 0o700 })

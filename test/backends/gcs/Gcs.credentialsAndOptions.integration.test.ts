@@ -77,6 +77,18 @@ describe("endpoint and credentials", () => {
       assert.deepStrictEqual(emulator.methods(), methods)
     }))
 
+  it.live("a gateway that gets no credentials is answered with the option that sends them", () =>
+    Effect.gen(function*() {
+      const { endpoint, server: gateway } = yield* server
+      gateway.fault = ({ request }) =>
+        request.headers["authorization"] === undefined
+          ? { _tag: "Answer", reply: problem(401, "required"), applied: false }
+          : undefined
+      const error = yield* Effect.flip(cycle({ bucket: "locks", storage: new Storage({ apiEndpoint: endpoint }) }))
+      assert.match(error.message, /Unauthorized: .*none were sent.*useAuthWithCustomEndpoint: true/)
+      yield* cycle({ bucket: "locks", storage: storageWith(endpoint, () => "token") })
+    }))
+
   it.live("the layer's own Storage uses STORAGE_EMULATOR_HOST", () =>
     Effect.gen(function*() {
       const { endpoint, server: emulator } = yield* server

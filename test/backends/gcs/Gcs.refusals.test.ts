@@ -187,6 +187,8 @@ describe("a 403", () => {
     ["the quota project", "forbidden", "a@b does not have serviceusage.services.use access", /quota project/],
     ["the bucket's key", "forbidden", "Permission denied on Cloud KMS key.", /cryptoKeyEncrypterDecrypter/],
     ["a perimeter", "vpcServiceControls", "Request is prohibited by organization's policy.", /VPC Service Controls/],
+    ["a disabled API", "accessNotConfigured", "The API has not been used in project 1", /gcloud services enable/],
+    ["a blocked address", "countryBlocked", "This service is not available from your country.", /another address/],
     ["an IP filter", "forbidden", "There is an IP filtering condition that is preventing access.", /the IP filter/],
     ["a hold", "forbidden", "Object 'a' is under active Event-Based hold and cannot be deleted", /release the hold/]
   ] as const
@@ -202,6 +204,15 @@ describe("a 403", () => {
       }))
   }
 })
+
+it.effect("a 400 for a disabled key names that key, and not the prefix", () =>
+  Effect.gen(function*() {
+    const server = new GcsServer()
+    server.fault = answerIf(always, refusal(400, "KEY_DISABLED", "Cloud KMS key is disabled."))
+    const failure = yield* failureOf((yield* open(server)).tryAcquire("a"))
+    assert.match(failure, /^Misconfigured: .*enable the key/)
+    assert.notInclude(failure, "prefix")
+  }))
 
 describe.each(["serverDate", "observed"] as const)("the lock of a holder that died hours ago (%s)", (expiry) => {
   const abandoned = (fault: GcsServer["fault"]) =>

@@ -1,7 +1,7 @@
 /**
  * The messages for errors of servers, drivers and file systems, from the functions that the layers translate them with.
  */
-import { PlatformError } from "effect"
+import { identity, PlatformError } from "effect"
 import { SqlError, UnknownError } from "effect/sql/SqlError"
 import * as Etcd from "../../../src/backends/etcd/errors.ts"
 import * as File from "../../../src/backends/file/errors.ts"
@@ -38,6 +38,7 @@ const redis = section("redis", [
     "the user lacks a permission within the script",
     reply("ERR ACL failure in script: User x has no permissions to run the 'zadd' command")
   ],
+  ["the user may not use the database", reply("NOPERM No permissions to access database")],
   ["it is in protected mode", reply("DENIED Redis is running in protected mode")],
   ["it is a replica", reply("READONLY You can't write against a read only replica.")],
   ["it has just started", reply("LOADING Redis is loading the dataset in memory")],
@@ -118,6 +119,9 @@ const gcs = section(
     ["the scope is read-only", ["insert", json(403, "forbidden", "Provided scope(s) are not authorized")]],
     ["the paying project refuses", ["insert", json(403, "userProjectAccessDenied")]],
     ["the bucket's key is refused", ["insert", json(403, "forbidden", "Permission denied on Cloud KMS key")]],
+    ["the bucket's key is disabled", ["insert", json(400, "KEY_DISABLED", "Cloud KMS key is disabled")]],
+    ["the API is disabled", ["insert", json(403, "accessNotConfigured")]],
+    ["the address is blocked", ["insert", json(403, "countryBlocked")]],
     ["a perimeter refuses", ["insert", json(403, "vpcServiceControls")]],
     ["an IP filter refuses", ["insert", json(403, "forbidden", "There is an IP filtering condition")]],
     ["a hold keeps the object", ["delete", json(403, "forbidden", "Object is under active Temporary hold")]],
@@ -172,11 +176,13 @@ const file = section("file", [
   ["Node's permission model forbids it", system("ERR_ACCESS_DENIED")]
 ], File.reasonOf)
 
+const failureWith = (cause: object) => new SqlError({ reason: new UnknownError({ cause, message: "secret" }) })
+
 const sql = (name: string, answers: Answers<object>) =>
   section(
     name,
     answers,
-    (cause) => Sql.reasonOf(new SqlError({ reason: new UnknownError({ cause, message: "secret" }) }), "effect_lock")
+    (cause) => Sql.reasonOf(failureWith(cause), "effect_lock")
   )
 
 const postgres = sql("postgres", [
@@ -234,6 +240,29 @@ const sqlite = sql("sqlite", [
   ["the disk fails", { errcode: 10 }]
 ])
 
+const refusedSetting = new SqlError({
+  reason: new UnknownError({
+    operation: "connect",
+    cause: { code: "42704", message: "unrecognized configuration parameter \"serch_path\"" }
+  })
+})
+
+const table = "locks.effect_lock"
+
+const postgresSetUp = section<BackendReason>("postgres", [
+  ["the URL's options have an unknown setting", Sql.reasonOf(refusedSetting, table)],
+  ["the option table names a missing table", Sql.reasonOf(failureWith({ code: "42P01" }), table)],
+  ["the table is dropped after its migration", Sql.noTableAfterMigration(failureWith({ code: "42P01" }), table)],
+  ["migrate lacks a permission", Sql.reasonOfTask("migrate", failureWith({ code: "42501" }), table)],
+  ["prune lacks a permission", Sql.reasonOfTask("prune", failureWith({ code: "42501" }), table)],
+  ["migrate misses the table's schema", Sql.reasonOfTask("migrate", failureWith({ code: "3F000" }), table)],
+  ["migrate finds no schema in the search path", Sql.reasonOfTask("migrate", failureWith({ code: "3F000" }))]
+], identity)
+
+const mariadbSetUp = section<BackendReason>("mysql", [
+  ["migrate lacks a permission", Sql.reasonOfTask("migrate", failureWith({ errno: 1142 }))]
+], identity)
+
 /** By the backend's name. */
 export const answers = {
   file,
@@ -241,9 +270,9 @@ export const answers = {
   redlock,
   etcd,
   memcached,
-  gcs,
+  gcs: [...gcs, ...section<BackendReason>("gcs", [["a gateway gets no credentials", Gcs.noCredentialsSent]], identity)],
   kubernetes,
-  postgres,
-  mariadb,
+  postgres: [...postgres, ...postgresSetUp],
+  mariadb: [...mariadb, ...mariadbSetUp],
   sqlite
 }

@@ -62,7 +62,7 @@ const older = (database: Database) => {
         if (isEarly(version)) {
           const { message, outcome, reason } = yield* failureOf(locks.attempt("c", one))
           assert.deepStrictEqual([reason._tag, outcome], ["Misconfigured", "none"])
-          assert.match(message, /out of date.*: run the command effect-lock migrate, or migrate of /)
+          assert.match(message, /out of date.*: run the command effect-lock migrate.*, or set your program's option /)
           yield* on(root)(Sql.migrate())
         }
         assert.isTrue(tokenOf(yield* locks.take("c", one)) >= tokenOf(alone) + 64n)

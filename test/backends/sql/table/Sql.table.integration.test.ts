@@ -169,7 +169,7 @@ const onEveryDatabase = (database: Database, options?: Sql.Options) => {
       yield* root`ALTER TABLE effect_lock DROP COLUMN draining`
       const { message, reason } = yield* failureOf((yield* process(open)).tryAcquire("a"))
       assert.strictEqual(reason._tag, "Misconfigured", message)
-      assert.match(message, /out of date.*: run the command effect-lock migrate, or migrate of /)
+      assert.match(message, /out of date.*: run the command effect-lock migrate.*, or set your program's option /)
     }))
 
   it.live("prune removes only old rows without a holder or a tombstone", () =>
