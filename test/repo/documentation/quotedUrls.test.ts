@@ -1,5 +1,5 @@
 import { assert, it } from "@effect/vitest"
-import { codeOf, root } from "../../support/pages/pages.ts"
+import { codeOf, filesIn, read, root } from "../../support/pages/pages.ts"
 import { unquotedUrls } from "../../support/pages/unquotedUrls.ts"
 
 // A `text` block can hold commands or their output.
@@ -13,6 +13,14 @@ it("the shell examples quote their URLs, so that a reader can paste one with an 
     const isShell = /^(sh|bash|cron)\b/.test(info)
     const lines = code.split("\n").filter((line) => isShell || (info === "text" && command.test(line)))
     return lines.flatMap(unquotedUrls).map((word) => `${file}: ${word}`)
+  })
+  assert.deepStrictEqual(unquoted, [])
+})
+
+it("the commands in the examples' comments quote their URLs too", () => {
+  const unquoted = filesIn(root, "examples", ".ts").flatMap((file) => {
+    const commands = read(file).match(/(?<=^ \* {5}).*/gm) ?? []
+    return commands.flatMap(unquotedUrls).map((word) => `${file}: ${word}`)
   })
   assert.deepStrictEqual(unquoted, [])
 })
