@@ -9,6 +9,8 @@ import * as RedisLock from "effect-lock/layers/Redis"
 import { execFileSync } from "node:child_process"
 import { existsSync, readFileSync, rmSync } from "node:fs"
 import { open } from "node:fs/promises"
+import { Agent, type IncomingMessage, request as httpRequest } from "node:http"
+import { connect } from "node:net"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { temporaryFolder } from "../../src/cli/drill/temporaryFolder.ts"
@@ -43,7 +45,7 @@ const service = (file: string, env: Readonly<Record<string, string>>) =>
         const response = await fetch(url + route)
         return { status: response.status, text: await response.text() }
       })
-    return { deposit, get, logs, stop }
+    return { deposit, get, logs, stop, url }
   })
 
 const bank = (file: string) =>
@@ -161,5 +163,54 @@ it.live.skipIf(!isInstalled("redis-server"))(
       assert.includeMembers(text.match(/^\w+/gm)!, [...alerted, "process_cpu_seconds_total"])
       assert.match(text, /^effect_lock_lost_total\{.*effect_lock_backend="redis".*\} 1$/m)
       for (const line of text.split("\n")) assert.match(line, /^(|# .+|\w+(\{.*\})? \S+)$/)
+    })
+)
+
+const isListening = (url: string) =>
+  Effect.callback<boolean>((resume) => {
+    const socket = connect(Number(new URL(url).port), "127.0.0.1")
+    socket.once("connect", () => resume(Effect.as(Effect.sync(() => socket.destroy()), true)))
+    socket.once("error", () => resume(Effect.succeed(false)))
+  })
+
+it.live.skipIf(!isInstalled("redis-server"))(
+  "at SIGTERM, the Fastify example answers a request on a kept-alive connection, ends that connection, and exits",
+  () =>
+    Effect.gen(function*() {
+      const [redis, ACCOUNTS] = [yield* redisServer(), yield* temporaryFolder("accounts", tmpdir())]
+      const { stop, url } = yield* service("examples/fastify/main.ts", {
+        REDIS_URL: redis.url,
+        ACCOUNTS,
+        WAIT_MILLIS: "600000"
+      })
+      // Like a load balancer, and unlike `fetch`, this client never closes an idle connection.
+      const agent = yield* Effect.acquireRelease(
+        Effect.sync(() => new Agent({ keepAlive: true })),
+        (opened) => Effect.sync(() => opened.destroy())
+      )
+      const deposit = Effect.callback<IncomingMessage, Error>((resume) => {
+        httpRequest(`${url}/accounts/1/deposits`, {
+          agent,
+          method: "POST",
+          headers: { "content-type": "application/json" }
+        })
+          .once("response", (response) => resume(Effect.succeed(response.resume())))
+          .once("error", (error) => resume(Effect.fail(error)))
+          .end(JSON.stringify({ amount: 1 }))
+      })
+
+      // The test holds the account's lock, so that the request is still in progress when the shutdown begins.
+      const { exit, response } = yield* Lock.scoped(Effect.gen(function*() {
+        yield* Lock.withLock("account/1")
+        const response = yield* Effect.forkDetach(deposit)
+        yield* until("the request waits", Lock.status("account/1"), ({ waiting }) => Option.contains(waiting, 1))
+        const exit = yield* Effect.forkDetach(stop("SIGTERM"))
+        yield* until("the service has stopped listening", Effect.map(isListening(url), (is) => !is))
+        return { exit, response }
+      })).pipe(Effect.provide(RedisLock.layer({ url: redis.url })))
+
+      const { headers, statusCode } = yield* Fiber.join(response)
+      assert.deepStrictEqual([statusCode, headers.connection], [200, "close"])
+      assert.strictEqual(yield* Fiber.join(exit), 0)
     })
 )

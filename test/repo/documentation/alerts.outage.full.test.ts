@@ -7,7 +7,7 @@ import { FaultyBackend } from "effect-lock/testing"
 import { PrometheusMetrics } from "effect/observability"
 import { TestClock } from "effect/testing"
 import { lacksAny } from "./commands/terminal.ts"
-import { testRules } from "./promtool.ts"
+import { inputSeries, testRules } from "./promtool.ts"
 
 type Program = Layer.Layer<never, unknown, LockBackend>
 
@@ -63,10 +63,7 @@ const expectAlert = (
     const kept = scrapes.filter((_, index) => index * 15 % seconds === 0)
     return {
       interval: `${seconds}s`,
-      input_series: Array.from(
-        new Set(kept.flatMap((each) => [...each.keys()])),
-        (series) => ({ series, values: kept.map((each) => each.get(series) ?? "_").join(" ") })
-      ),
+      input_series: inputSeries(kept),
       promql_expr_test: Array.from({ length: testEnds + 1 }, (_, minute) => minute)
         .filter((minute) => firesAt(minute) !== undefined)
         .map((minute) => ({

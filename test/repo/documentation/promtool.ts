@@ -13,3 +13,10 @@ export const testRules = Effect.fnUntraced(function*(tests: ReadonlyArray<object
   writeFileSync(path.join(cwd, "test.yml"), JSON.stringify({ rule_files: ["rules.yml"], tests }))
   yield* Effect.promise(() => succeed(pathOf("promtool"), ["test", "rules", "test.yml"], { cwd }))
 })
+
+/** Turns consecutive scrapes, each a map from a series to its value, into promtool's `input_series`. */
+export const inputSeries = (scrapes: ReadonlyArray<ReadonlyMap<string, string>>): ReadonlyArray<object> =>
+  Array.from(
+    new Set(scrapes.flatMap((each) => [...each.keys()])),
+    (series) => ({ series, values: scrapes.map((each) => each.get(series) ?? "_").join(" ") })
+  )
