@@ -1,5 +1,5 @@
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Duration, Effect, Exit, Fiber, Layer, Option, Schedule } from "effect"
+import { Clock, Duration, Effect, Exit, Fiber, Layer, Option, Result, Schedule } from "effect"
 import {
   Lock,
   LockBackend,
@@ -15,6 +15,8 @@ import {
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
+import { logged } from "../support/logged.ts"
+import { timed } from "../support/pooledBackend.ts"
 import { backend, hold, unreachable } from "../support/stubBackend.ts"
 
 const tags = (error: { readonly _tag: string }): string =>
@@ -358,6 +360,88 @@ describe("giving up", () => {
       yield* TestClock.adjust("2 seconds")
       yield* Fiber.join(fiber)
       assert.strictEqual(sent.at(-1)?.verb, "release")
+    }))
+})
+
+describe("a waiter whose server goes down", () => {
+  const refusal = (operation: "acquire" | "release", outcome: "none" | "unknown") =>
+    new LockBackendError({ backend: "test", operation, key: "k", reason: new Unreachable({ detail: "down", outcome }) })
+
+  /** Starts a caller that waits 2 seconds behind another process. Its later attempts fail with this `outcome`. */
+  const waiting = Effect.fnUntraced(function*(outcome: "none" | "unknown") {
+    const server = { isDown: false, releases: 0 }
+    const { provide, real } = yield* backend((real) => ({
+      defaults: { schedule: Schedule.spaced(300) },
+      tryAcquire: (request) => server.isDown ? Effect.fail(refusal("acquire", outcome)) : real.tryAcquire(request),
+      release: (request) =>
+        server.isDown
+          ? Effect.fail(refusal("release", "none"))
+          : Effect.tap(real.release(request), () => Effect.sync(() => server.releases++))
+    }))
+    const { release } = yield* hold(real, "k", "other")
+    const call = provide(Lock.guard(Effect.void, "k", { wait: 2000, operationTimeout: 5000 }))
+    const fiber = yield* Effect.forkChild(logged(timed(call)), immediately)
+    yield* TestClock.adjust(500)
+    server.isDown = true
+    const ended = Effect.map(Fiber.join(fiber), ({ lines, result }) => ({ lines, ...Result.getOrThrow(result) }))
+    return { ended, real, release, server }
+  })
+
+  it.effect("gives up on time, and logs no failed release", () =>
+    Effect.gen(function*() {
+      const { ended } = yield* waiting("none")
+      yield* TestClock.adjust("10 seconds")
+      const { error, lines, took } = yield* ended
+      assert.strictEqual(error?._tag, "LockContended")
+      assert.isAtMost(took, 2250)
+      assert.notInclude(lines.join(), "could not release")
+    }))
+
+  it.effect("gives back its place in the background, so that a rival gets the lock at once", () =>
+    Effect.gen(function*() {
+      const { real, release, server } = yield* waiting("none")
+      yield* TestClock.adjust("10 seconds")
+      server.isDown = false
+      yield* TestClock.adjust("2 seconds")
+      assert.strictEqual(server.releases, 1)
+      yield* Effect.andThen(release, hold(real, "k", "rival"))
+    }))
+
+  it.effect("keeps a whole operationTimeout for its release if an attempt may have acquired the lock", () =>
+    Effect.gen(function*() {
+      const { ended, server } = yield* waiting("unknown")
+      yield* TestClock.adjust("3500 millis")
+      server.isDown = false
+      yield* TestClock.adjust("10 seconds")
+      assert.isAbove((yield* ended).took, 4000)
+      assert.strictEqual(server.releases, 1)
+    }))
+
+  it.effect("logs a failed release if an attempt may have acquired the lock", () =>
+    Effect.gen(function*() {
+      const { ended } = yield* waiting("unknown")
+      yield* TestClock.adjust("10 seconds")
+      assert.include((yield* ended).lines.join(), "could not release")
+    }))
+
+  it.effect("keeps a whole operationTimeout to release a lock that was granted after its interruption", () =>
+    Effect.gen(function*() {
+      const { holder, provide, real } = yield* backend((real) => ({
+        tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 100),
+        release: (request) =>
+          Effect.flatMap(
+            Clock.currentTimeMillis,
+            (now) => now < 2500 ? Effect.fail(refusal("release", "none")) : real.release(request)
+          )
+      }))
+      const { release } = yield* hold(real, "k", "other")
+      const fiber = yield* Effect.forkChild(provide(Lock.guard(Effect.never, "k")), immediately)
+      yield* Effect.all([TestClock.adjust(500), release, TestClock.adjust(50)])
+      const holderAtEnd = yield* Effect.forkChild(Effect.andThen(Fiber.interrupt(fiber), holder("k")), immediately)
+      yield* TestClock.adjust(100)
+      assert.isDefined(yield* holder("k"))
+      yield* TestClock.adjust("10 seconds")
+      assert.isUndefined(yield* Fiber.join(holderAtEnd))
     }))
 })
 
