@@ -2,8 +2,13 @@
  * Rare histories that test the oracle of errors: it must accept the right kind of error, and report the wrong kind.
  */
 import { assert, describe, it } from "@effect/vitest"
+import { Exit } from "effect"
 import { Simulation } from "effect-lock/testing"
+import { Oracles } from "../../../src/testing/simulation/Invariants.ts"
+import { Process } from "../../../src/testing/simulation/Process.ts"
+import { World } from "../../../src/testing/simulation/World.ts"
 import { withChange } from "../../support/changedSources.ts"
+import { unreachable } from "../../support/stubBackend.ts"
 import { withStaleOutage } from "./outageMutants.ts"
 import { recordsModel } from "./records/model.ts"
 import { redisMixes } from "./redis/mixes.ts"
@@ -43,4 +48,18 @@ describe("a caller that is queued behind a failed attempt", () => {
       assert.isDefined(failingSeed)
       assert.deepStrictEqual(Parts.simulate(failingSeed, redisMixes["redis/network"]).violations, [])
     }))
+})
+
+describe("a call that reports an outage, although the last fault was before it began", () => {
+  const violationsOf = (isReleaseFailing: boolean) => {
+    const world = new World(0, { disorder: 0, keepHistory: false })
+    const process = new Process(world, 0, 0, 1)
+    const oracles = new Oracles(world, () => assert.fail("an outage does not depend on the holders"))
+    const before = { isOut: false, isReleaseFailing, knowsAsOf: 0, troubles: ++process.troubles }
+    oracles.onExit(process, { name: "call", key: "k", isClosed: false }, before, Exit.fail(unreachable("acquire")))
+    return oracles.violations.map(({ oracle }) => oracle)
+  }
+
+  it("is right only behind a release that is still failing", () =>
+    assert.deepStrictEqual([violationsOf(true), violationsOf(false)], [[], ["error"]]))
 })

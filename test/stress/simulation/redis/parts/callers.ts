@@ -11,7 +11,7 @@ import { LockBackend } from "../../../../../src/LockBackend.ts"
 import * as Permits from "../../../../../src/Permits.ts"
 import { ttl } from "../../../../../src/testing/simulation/Faults.ts"
 import type { CallError } from "../../../../../src/testing/simulation/Invariants.ts"
-import type { ProcessBackend } from "../../../../../src/testing/simulation/ProcessBackend.ts"
+import { instanceOf, type ProcessBackend } from "../../../../../src/testing/simulation/ProcessBackend.ts"
 import { type Chance, chance } from "../../../../../src/testing/simulation/World.ts"
 import { type Checker, key } from "./checker.ts"
 
@@ -124,7 +124,8 @@ const callOf = (call: Call): Effect.Effect<void> =>
     const { checker, name, part, host: { backend, of: { oracles, world }, process } } = call
     const { troubles } = process
     const isOut = checker.queueOutages.onCall(backend, key) || process.isOut.has(key)
-    const before = { isOut, knowsAsOf: process.knowsAsOf.get(key) ?? 0, troubles }
+    const isReleaseFailing = instanceOf(backend)?.queues.get(key)?.grant?.releaseError !== undefined
+    const before = { isOut, isReleaseFailing, knowsAsOf: process.knowsAsOf.get(key) ?? 0, troubles }
     world.note(`${name} wants ${part.permits} of ${part.limit}`)
     return Effect.andThen(Effect.sync(() => checker.onCall(name, part)), wayOf(call)).pipe(
       Effect.provideService(LockBackend, backend),
