@@ -1,13 +1,33 @@
 /** The attempts that are added to a schedule: early polls for a reservation, and a last poll before the deadline. */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Fiber, Option, Schedule } from "effect"
-import { Flight, Lock, type LockBackend, LockBackendError, Misconfigured, Once, Permits } from "effect-lock"
+import {
+  Flight,
+  Lock,
+  type LockBackend,
+  LockBackendError,
+  type LockContended,
+  Misconfigured,
+  Once,
+  Permits,
+  type WaitSchedule
+} from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
 import { log, timed } from "../support/pooledBackend.ts"
 import { backend, hold, type Service, unreachable } from "../support/stubBackend.ts"
 
 const retries = (times: number, delay: number) => Schedule.max([Schedule.spaced(delay), Schedule.recurs(times)])
+
+/** A schedule that retries once a second, and ends by the `attempts` of its input, which it records. */
+const untilAttempt = (last: number) => {
+  const inputs: Array<number> = []
+  const schedule: WaitSchedule = Schedule.spaced(1000).pipe(
+    Schedule.setInputType<LockContended>(),
+    Schedule.while(({ input }) => inputs.push(input.attempts) > 0 && input.attempts < last)
+  )
+  return { inputs, schedule }
+}
 
 /** A backend without wake-ups, on which another process holds "k". */
 const taken = (replace: (real: Service, attempt: () => number) => Partial<Service> = () => ({})) =>
@@ -42,6 +62,17 @@ describe("early polls", () => {
       assert.include((yield* Fiber.join(call)).error, { reason: "ScheduleOver" })
     }))
 
+  it.effect("are left out of the schedule's input, but not of the final error", () =>
+    Effect.gen(function*() {
+      const { attempts, start } = yield* taken(reserving(400))
+      const { inputs, schedule } = untilAttempt(3)
+      const call = yield* start(Lock.guard(Effect.void, "k", { schedule }))
+      yield* TestClock.adjust("1 minute")
+      assert.deepStrictEqual(inputs, [1, 2, 3])
+      assert.deepStrictEqual(attempts(), [0, 400, 800, 1000, 1400, 1800, 2000])
+      assert.include((yield* Fiber.join(call)).error, { reason: "ScheduleOver", attempts: 7 })
+    }))
+
   it.effect("have no limit with the layer's schedule", () =>
     Effect.gen(function*() {
       const defaults = { schedule: Schedule.spaced("1 minute") }
@@ -59,6 +90,19 @@ describe("early polls", () => {
         return attempts().length
       })
       assert.strictEqual((yield* attemptsOn(reserving(50))) - (yield* attemptsOn()), 20)
+    }))
+})
+
+describe("wake-ups in withLockOfAny", () => {
+  it.effect("use up no retry, and are left out of the schedule's input", () =>
+    Effect.gen(function*() {
+      const { attempts, start } = yield* taken(() => ({ awaitTurn: () => Effect.sleep(100) }))
+      const { inputs, schedule } = untilAttempt(3)
+      const call = yield* start(Effect.scoped(Lock.withLockOfAny(["k"], { schedule, slice: "10 seconds" })))
+      yield* TestClock.adjust("1 minute")
+      assert.isAbove(attempts().length, 10)
+      assert.deepStrictEqual(inputs, [1, 2, 3])
+      assert.include((yield* Fiber.join(call)).error, { reason: "ScheduleOver" })
     }))
 })
 
