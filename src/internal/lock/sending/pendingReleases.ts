@@ -38,6 +38,8 @@ export interface PendingRelease extends ReleaseTarget {
    * `undefined` if no cooldown was requested, or if the backend has already started it.
    */
   cooldownEndsAt: number | undefined
+  /** The shortest cooldown to request, in milliseconds, even after `cooldownEndsAt`. It is 0 once one has started. */
+  minCooldown: number
   /** The earliest time for a retry, from the backend's `Retry-After` or the like, in monotonic milliseconds. */
   notBefore?: number
   /**
@@ -324,7 +326,8 @@ const send = (
   const { handle, key, operationTimeout, timer, unanswered } = release
   const call = client.call("release", key, operationTimeout)
   const operation = Effect.suspend(() => {
-    const remaining = Math.ceil((release.cooldownEndsAt ?? -Infinity) - timer.now().monotonic)
+    const { cooldownEndsAt = -Infinity, minCooldown } = release
+    const remaining = Math.ceil(Math.max(cooldownEndsAt - timer.now().monotonic, minCooldown))
     const request = releaseRequest(release, handle, operationTimeout, remaining > 0 ? remaining : undefined)
     const released = client.backend.release({ ...request, inBackground: !isAwaited, afterSilence })
     return Effect.as(released, { hasStartedCooldown: remaining > 0 })
@@ -335,6 +338,7 @@ const send = (
   const sent = client.sendQueueOf(call.key)?.submit(call, { timer, retry }, Infinity, timed) ?? timed
   return Effect.flatMap(sent, ({ hasStartedCooldown }) => {
     release.cooldownEndsAt = undefined
+    release.minCooldown = 0
     return hasStartedCooldown && unanswered ? send(client, release) : Effect.void
   })
 }
