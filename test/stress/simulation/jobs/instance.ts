@@ -175,10 +175,18 @@ export class Instance {
     })
   }
 
+  /** Takes back this instance's alarms about the ticks that its latest run has overlapped. */
+  private retractOverrun(): void {
+    const { life, shared: { history: { alarms, runs } } } = this
+    const run = runs.findLast(({ instance }) => instance === life)!
+    for (const alarm of alarms) if (alarm.instance === life && alarm.tick > run.tick) alarm.isRetracted = true
+  }
+
   private onLine(line: string, isWarning: boolean): void {
     const { life, shared: { history } } = this
     history.world.note(`${life.name} logs: ${line.slice(0, 200)}`)
     if (isWarning) history.lines.push({ instance: life, text: line })
+    if (line.includes("a missed tick may still run")) this.retractOverrun()
     const pattern = /(misses|missed|gives up|does not finish) its tick of (\S+Z)(?: and (\d+) more)?/
     const [, verb, at, more = 0] = pattern.exec(line) ?? []
     if (at === undefined) return

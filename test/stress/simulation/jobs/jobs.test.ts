@@ -40,4 +40,10 @@ describe("a scheduled job in random histories", () => {
   it("a standby raises no alarm while the run of the next tick replaces the record", () => {
     assert.deepStrictEqual(simulateJob(536, jobMixes["jobs/deadly"]!, { core, records }).violations, [])
   })
+
+  it.each([34, 58, 77])("a missed tick runs only after a warning that it may, in the history of seed %i", (seed) => {
+    const { history, violations } = simulateJob(seed, jobMixes["jobs/rejected-results"]!, { core, records })
+    assert.deepStrictEqual(violations, [])
+    assert.isTrue(history.alarms.some(({ isRetracted, tick }) => isRetracted && history.runsOf(tick).length > 0))
+  })
 })

@@ -23,6 +23,8 @@ export type Backend = "memory" | "polled" | "records"
 
 const maxLatency = 10
 const lostReplies = 0.02
+/** For how many milliseconds after a cut-off the record stays hidden. The runner needs up to a minute to record its end. */
+const hiddenFor = 120_000
 
 export const serverOf = (history: History, backend: Backend, clock: Clock.Clock, chance: Chance): Connect => {
   const store = Memory.makeStoreUnsafe({ clock })
@@ -51,6 +53,7 @@ export const serverOf = (history: History, backend: Backend, clock: Clock.Clock,
               history.world.now < fault.until && (fault.instance === "all" || fault.instance === instance)
             )
             if (faults.some(({ kind }) => kind === "cutOff")) return yield* failure("there is no route")
+            if (key !== "k" && isRecordHiddenFrom(history, instance)) return yield* failure("its shard is down")
             if (faults.some((fault) => rejects(history, fault, operation, key))) {
               const isTorn = operation === "acquire" && faults.every(({ rejectsBreaks }) => !rejectsBreaks)
               if (isTorn) history.tornWrites.push(history.world.now)
@@ -102,6 +105,9 @@ interface SentRequest {
   readonly ownerId?: string
   readonly closedFor?: Duration.Duration | undefined
 }
+
+const isRecordHiddenFrom = ({ faults, mix, world }: History, instance: Client): boolean =>
+  mix.hidesRecord === true && faults.some((fault) => fault.instance !== instance && world.now < fault.until + hiddenFor)
 
 const rejects = ({ runs }: History, fault: Fault, operation: LockBackendError["operation"], key: string): boolean => {
   if (key === "k") return operation === "renew" && fault.rejectsRenewals && runs.at(-1) === fault.run
