@@ -6,6 +6,7 @@ import { Cause, Effect } from "effect"
 import type { Store, Stored } from "../support/released/stores.ts"
 import type { Version } from "../support/released/versions.ts"
 import { checkAnAge, complaintsAboutClock } from "./clockRecord.ts"
+import { captureCrashedJob, complaintsAboutCrashedJob, crashedJob } from "./crashedJobRecords.ts"
 import { alsoLocked, captureAlsoLocked, complaintsAboutAlsoLocked } from "./foreignKeyRecords.ts"
 import { captureGuarded, complaintsAboutGuarded, guarded } from "./guardRecords.ts"
 import {
@@ -108,6 +109,7 @@ export const capture = (version: Version, store: Store): Effect.Effect<Records> 
     if (can.alsoLock) locks[alsoLocked] = yield* captureAlsoLocked(version, store, long)
     if (can.assertHeld) locks[guarded] = yield* captureGuarded(version, url)
     if (can.persist) locks[persistent] = yield* capturePersistent(version, url)
+    if (can.crashCooldown) locks[crashedJob] = yield* captureCrashedJob(version, url)
     // A fixed token, so that the reader knows a larger and a smaller one.
     if (hasFence(url)) {
       yield* send("claim", { url, resource: "ledger", ...(locks["fence"] = { ownerId: "b", token: "42" }) })
@@ -326,6 +328,7 @@ export const complaintsAbout = (
       [alsoLocked]: (known) => noted(complaintsAboutAlsoLocked(version, store, known)),
       [guarded]: (known) => noted(complaintsAboutGuarded(version, store, known)),
       [persistent]: (known) => noted(complaintsAboutPersistent(version, url, known)),
+      [crashedJob]: (known) => noted(complaintsAboutCrashedJob(version, store, known)),
       [withTurn]: (known) => noted(complaintsAboutTurn(version, url, known, loadedAt)),
       fence: ({ ownerId, token = "" }) =>
         Effect.gen(function*() {

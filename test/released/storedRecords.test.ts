@@ -2,11 +2,13 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { deathIsProvable } from "../support/children.ts"
 import { testbeds } from "../support/released/stores.ts"
 import { present, startVersion } from "../support/released/versions.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { until } from "../support/until.ts"
+import { captureCrashedJob, complaintsAboutCrashedJob } from "./crashedJobRecords.ts"
 import { captureAlsoLocked, complaintsAboutAlsoLocked } from "./foreignKeyRecords.ts"
 import { captureGuarded, complaintsAboutGuarded } from "./guardRecords.ts"
 import { captureNotes, complaintsAboutNotes } from "./records.ts"
@@ -80,6 +82,26 @@ it.live("on SQLite, a change to the form in which assertHeld stores a fencing to
       "guarded: the earlier holder's transaction is accepted"
     ])
   }))
+
+it.live.skipIf(!deathIsProvable)(
+  "on files, this version reads the crashCooldown that it has stored, and a change to that form is detected",
+  () =>
+    Effect.gen(function*() {
+      const { store } = testbeds.find(({ scheme }) => scheme === "file")!
+      const written = yield* store
+      const holder = yield* captureCrashedJob(yield* version, written.url)
+      const text = JSON.stringify(yield* written.read)
+      const complaints = Effect.fnUntraced(function*(text: string) {
+        const restored = yield* store
+        yield* restored.write(JSON.parse(text))
+        return yield* complaintsAboutCrashedJob(yield* version, restored, holder)
+      })
+      assert.deepStrictEqual(yield* complaints(text), [])
+      assert.deepStrictEqual(yield* complaints(text.replace("crashCooldown", "cooldown")), [
+        "crashed-job: a try after its holder's death is answered with Acquired"
+      ])
+    })
+)
 
 describe("a reservation that this version has stored", { concurrent: true }, () => {
   for (const { isInstalled, scheme, store } of testbeds.filter(({ scheme }) => schemesWithTurns.includes(scheme))) {

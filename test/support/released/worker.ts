@@ -236,7 +236,9 @@ const orders: Answering<keyof Commands> = {
       turns,
       reserveUnqueued,
       assertHeld,
-      persist: findHandle !== undefined
+      persist: findHandle !== undefined,
+      // No export shows this, so the folder's name tells the versions up to 0.14 apart.
+      crashCooldown: url.startsWith("file:") && !/^0\.(\d|1[0-4])$/.test(path.basename(folder))
     }
   },
   awaitTurn: async ({ key, millis, ownerId, part, url }) => {

@@ -24,11 +24,11 @@ export const cronAt = (due: number): string => {
 export const answeringJobs = async (
   load: Load,
   runOn: RunOn
-): Promise<Answering<"end" | "machine" | "outcome" | "schedule" | "tick">> => {
+): Promise<Answering<"end" | "guardJob" | "machine" | "outcome" | "schedule" | "tick">> => {
   const { Deferred, Duration, Effect, Fiber, Layer, Logger, Option, Schedule, Stream } = await load<typeof Effects>(
     "effect"
   )
-  const { Job, LockBackend } = await load<typeof Package>("effect-lock")
+  const { Job, Lock, LockBackend } = await load<typeof Package>("effect-lock")
 
   /** A cron schedule whose only tick is that whole second. */
   const only = (due: number) => Schedule.cron(cronAt(due), "UTC").pipe(Schedule.while(({ now }) => now < due))
@@ -62,6 +62,24 @@ export const answeringJobs = async (
           jobs.set(`${url} ${key}`, { fiber, outcome, finished })
           yield* Effect.yieldNow
           return { isInTime: (yield* Effect.sync(Date.now)) < due }
+        })
+      ),
+    guardJob: ({ ifCrashed, innerKey, key, url }) =>
+      runOn(
+        url,
+        Effect.gen(function*() {
+          const begun = yield* Deferred.make<Answers["guardJob"], unknown>()
+          const work = Job.assertGuarded(key).pipe(
+            Effect.flatMap(({ ownerId }) => Deferred.succeed(begun, { ownerId })),
+            Effect.andThen(Effect.never)
+          )
+          const run = innerKey === undefined ? work : Lock.guard(work, innerKey, { ttl: "1 hour" })
+          yield* Job.guard(run, key, { atMostFor: "1 hour", atLeastFor: "1 hour", ttl: "2 hours", ifCrashed }).pipe(
+            Effect.andThen(Effect.fail(new Error(`${key} was skipped`))),
+            Deferred.into(begun),
+            Effect.forkDetach
+          )
+          return yield* Deferred.await(begun)
         })
       ),
     outcome: (request) => Effect.runPromise(Deferred.await(jobOf(request).outcome)),

@@ -69,6 +69,8 @@ export interface Commands {
   readonly awaitTurn: OnLock & { readonly ownerId: string; readonly part: Part | undefined; readonly millis: number }
   /** Schedules a job whose only tick is at that whole second. Its run lasts until `end`. */
   readonly schedule: OnLock & { readonly due: number }
+  /** Begins an endless `Job.guard`, with an `atLeastFor` of an hour and a ttl of two. Its work takes `innerKey`. */
+  readonly guardJob: OnLock & { readonly ifCrashed: "again" | "skip"; readonly innerKey?: string }
   /** Waits until this process runs the job or skips the tick. */
   readonly outcome: OnLock
   /** Lets the job's run succeed, or interrupts the job. */
@@ -166,6 +168,8 @@ export interface Answers {
     /** Whether the locks are in a SQL database, and the version has `effect-lock/promises/sql`. */
     readonly assertHeld: boolean
     readonly persist: boolean
+    /** Whether the locks are files, and the version keeps a dead holder's lock for the record's `crashCooldown`. */
+    readonly crashCooldown: boolean
   }
   readonly verb: {
     readonly said: string
@@ -176,6 +180,7 @@ export interface Answers {
   readonly awaitTurn: void
   /** Whether the tick was still to come. */
   readonly schedule: { readonly isInTime: boolean }
+  readonly guardJob: Pick<Holder, "ownerId">
   readonly outcome: "runs" | "skips"
   readonly end: void
   /** The owner id of each run. */
