@@ -1,7 +1,16 @@
 /** `Job.rerun` and `Job.stopRun` replace the job's record in two steps. A fault in either must not lose the record. */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Fiber, Option } from "effect"
-import { Job, type LockBackend, type LockBackendError, LockDefaults, type LockOptions } from "effect-lock"
+import {
+  Job,
+  type LockBackend,
+  LockBackendError,
+  LockDefaults,
+  type LockOptions,
+  Protocol,
+  Unauthorized,
+  Unreachable
+} from "effect-lock"
 import { TestClock } from "effect/testing"
 import { unreachable } from "../support/stubBackend.ts"
 import { type Instances, instances } from "./instances.ts"
@@ -89,6 +98,22 @@ describe.each(Object.entries(commands))("%s keeps the job's record", (_, command
       grantsLocks = true
       assert.deepStrictEqual([yield* ask(call), yield* lastState], [answer, after])
     }))
+
+  it.effect.each([
+    { how: "denied", reason: new Unauthorized({ detail: "denied" }), warns: false },
+    { how: "never sent", reason: new Unreachable({ detail: "refused", outcome: "none" }), warns: false },
+    { how: "answered with nonsense", reason: new Protocol({ detail: "nonsense", outcome: "unknown" }), warns: true }
+  ])(
+    "and warns of a loss only if the break's outcome is unknown: it is $how",
+    ({ reason, warns }) =>
+      Effect.gen(function*() {
+        const { all, lastState } = yield* afterOneTick(command)
+        const error = new LockBackendError({ backend: "memory", operation: "break", reason })
+        const { ask, lines } = yield* operatorOf(all, () => ({ break: () => Effect.fail(error) }))
+        assert.nestedPropertyVal(yield* ask(Effect.flip(call)), "reason._tag", reason._tag)
+        assert.deepStrictEqual([lines.join().includes("may have lost its record"), yield* lastState], [warns, before])
+      })
+  )
 
   it.effect("or else warns, if an outage that begins at any step does not end", () =>
     Effect.gen(function*() {

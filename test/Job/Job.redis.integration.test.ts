@@ -98,6 +98,26 @@ describe.skipIf(!isInstalled("redis-server"))("a job on Redis", { concurrent: tr
       assert.strictEqual(observed.runs, 1)
     }))
 
+  it.live("a login that may only read is refused a rerun, without a warning about the record", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      yield* runsAt(server.url, "20T12:00")
+      yield* runsAt(server.url, "21T03:00")
+      const record = yield* ownerOf(server.url, recordKey)
+      yield* visitor.call("ACL", "SETUSER", "reader", "on", ">secret", "~*", "allchannels", "+@all", "-@write")
+      const lines: Array<string> = []
+      const error = yield* Effect.flip(Job.rerun("k")).pipe(
+        Effect.provide(
+          RedisLock.layer({ url: `redis://reader:secret@127.0.0.1:${server.port}`, acceptEviction: true })
+        ),
+        Effect.provideService(Clock.Clock, yield* clockFrom(Date.parse("2026-11-21T04:00Z"))),
+        Effect.provide(Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))]))
+      )
+      assert.nestedPropertyVal(error, "reason._tag", "Unauthorized")
+      assert.notInclude(lines.join(), "record")
+      assert.strictEqual(yield* ownerOf(server.url, recordKey), record)
+    }))
+
   it.live("a job runs and warns if the access rule names only its own key", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()

@@ -71,6 +71,23 @@ describe("a run whose result the server rejects", () => {
     }))
 
   it.effect.each([
+    { when: "it has outlasted a tick", lasts: 70, isRejected: true, warnings: ["misses", "may still run"] },
+    { when: "it has outlasted no tick", lasts: 10, isRejected: true, warnings: [] },
+    { when: "its end is recorded", lasts: 70, isRejected: false, warnings: ["misses"] }
+  ])(
+    "warns that a missed tick may still run only if that is true: $when",
+    ({ isRejected, lasts, warnings }) =>
+      Effect.gen(function*() {
+        const all = yield* instances
+        const longOnce = Effect.flatMap(tickOfRun, (tick) => Effect.sleep(tick === 1 ? lasts * 1000 : 0))
+        const faults = rejectingWrites((time, key) => isRejected && time >= 61 && isRecordKey(key))
+        yield* all.begin("a", longOnce, { schedule }, faults)
+        yield* TestClock.adjust("170 seconds")
+        assert.deepStrictEqual(all.lines.flatMap((line) => /misses|may still run/.exec(line) ?? []), warnings)
+      })
+  )
+
+  it.effect.each([
     { when: "end just before the next tick", lasts: 54 },
     { when: "go on past the next tick", lasts: 57 }
   ])("is not repeated by a standby if the retries $when", ({ lasts }) =>

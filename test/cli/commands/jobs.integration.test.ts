@@ -125,7 +125,7 @@ describe("a job on the command line", () => {
       yield* command("stop", "mails")
       assert.match((yield* command("inspect", "mails")).stdout, /^job "mails": its tick of \S+ was stopped/)
       assert.strictEqual(JSON.parse((yield* command("inspect", "--json", "mails")).stdout).job.state, "cutShort")
-      assert.include((yield* command("rerun", "mails")).stdout, "pollEvery: Infinity")
+      assert.match((yield* command("rerun", "mails")).stdout, /unless a later tick starts first.*pollEvery: Infinity/s)
       yield* command("pause", "mails", "--for", "1h")
       const { code, stderr } = yield* command("run", "--at-least-for", "12h", "mails", "--", "true")
       assert.strictEqual(code, 75)
