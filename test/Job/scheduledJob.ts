@@ -10,13 +10,13 @@ const day = 86_400_000
 
 const warn = (...parts: ReadonlyArray<unknown>) => {
   const [, tick] = /miss\w+ its tick of (\S+Z)/.exec(parts.map(String).join(" ")) ?? []
-  if (tick !== undefined) console.log("misses", String(Date.parse(tick)))
+  if (tick !== undefined) process.stdout.write(`misses ${Date.parse(tick)}\n`)
 }
 
 process.stdin.resume().on("end", () => process.exit())
 const locks = fromUrl(url, { logger: { info() {}, warn, error: warn } })
 const ticks = due === undefined ? { every: "1s" } as const : { every: "24h", offset: Number(due) % day } as const
 await schedule(locks, "k", { ...ticks, ifCrashed, atMostFor: "1h", atLeastFor: "1h", catchUp: "1h" }, (run) => {
-  console.log("runs", String(run.due.getTime()))
+  process.stdout.write(`runs ${run.due.getTime()}\n`)
   return new Promise(() => {})
 })
