@@ -49,10 +49,9 @@ it("a bundle that only locks on Redis has no SQL code", () => {
   assert.deepStrictEqual(sources.filter((file) => /sql/i.test(file)), [])
 })
 
-it("assertHeld refuses a lock of another copy", async () => {
+it("assertHeld accepts a lock of another copy", async () => {
   const locks = open()
-  const refusal = await failure(locks.withLock("k", (held) => assertHeld(held, never)))
-  assert.match(nameOf(refusal), /from another copy of effect-lock/)
+  await locks.withLock("k", (held) => assertHeld(held, never))
   await locks.close()
 })
 

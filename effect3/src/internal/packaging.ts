@@ -1,5 +1,6 @@
 /**
- * Replaces `src/cli/packaging.ts` in this package's copy of the command, so that it gives the library's advice.
+ * Replaces `src/internal/contract/packaging.ts` in this package. Its command then gives the library's advice, and its
+ * copies share their state only with each other.
  */
 
 export const packageName: string = "effect-lock-effect3"

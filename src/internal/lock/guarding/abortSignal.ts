@@ -2,6 +2,7 @@
  * Makes an `AbortSignal` find out whether its work must stop whenever the signal is read. Timers can't fire during long
  * synchronous work, so a signal that only a timer aborts would let the work write after its lease has expired.
  */
+import { checksKey, type SignalChecks } from "../../contract/copies.ts"
 
 /** Runs `check` before each reading of `aborted`, `reason` or `throwIfAborted()`. `check` may abort the signal. */
 export const checkOnRead = (controller: AbortController, check: () => void): void => {
@@ -45,22 +46,13 @@ export const abortReleasedOnRead = (signal: CheckedSignal | undefined): void => 
 // internal
 // -----------------------------------------------------------------------------
 
-/** What happens when a signal is read. Other loaded copies of this package use these fields, so don't rename them. */
-interface Checks {
-  readonly controller: AbortController
-  check: (() => void) | undefined
-  abortMessage: string | undefined
-}
-
 const releasedMessage = "the lock has been released"
 
-const checksKey = Symbol.for("effect-lock/signalChecks")
-
-type CheckedSignal = AbortSignal & { [checksKey]?: Checks }
+type CheckedSignal = AbortSignal & { [checksKey]?: SignalChecks }
 
 let checkedPrototype: AbortSignal | undefined
 
-const checksOf = (controller: AbortController): Checks => {
+const checksOf = (controller: AbortController): SignalChecks => {
   const signal: CheckedSignal = controller.signal
   if (signal[checksKey] !== undefined) return signal[checksKey]
   const checks = signal[checksKey] = { controller, check: undefined, abortMessage: undefined }
@@ -69,7 +61,7 @@ const checksOf = (controller: AbortController): Checks => {
   return checks
 }
 
-const runChecks = (checks: Checks): void => {
+const runChecks = (checks: SignalChecks): void => {
   checks.check?.()
   const { abortMessage, controller } = checks
   if (abortMessage === undefined) return

@@ -4,18 +4,9 @@
 import type * as Scope from "effect/Scope"
 import * as Lease from "../../../Lease.ts"
 import type { LockLost } from "../../../LockError.ts"
+import type { ContextLease, ScopedLease, SharedLossWatcher } from "../../contract/copies.ts"
 import { ignoreThrows } from "../support/catchThrows.ts"
-import { clockNoise, type Timer } from "../support/timer.ts"
-import type { ContextLease, LossSource } from "./leaseContext.ts"
-
-/** The members of `HeldLease` that a watcher needs. */
-export interface ScopedLease extends ContextLease {
-  readonly grant: { readonly timer: Timer }
-  remainingMillis(now?: Lease.Stamp): number
-  beginWatch(): void
-  endWatch(): void
-  warnOfUnguardedWork(): void
-}
+import { clockNoise } from "../support/timer.ts"
 
 interface Entry {
   readonly scope: Scope.Scope
@@ -23,8 +14,8 @@ interface Entry {
 }
 
 /** A changing set of leases that reports its first loss. It keeps nothing for a released lease. */
-export class LossWatcher implements LossSource {
-  readonly outer: LossWatcher | undefined
+export class LossWatcher implements SharedLossWatcher {
+  readonly outer: SharedLossWatcher | undefined
   /** How many watchers enclose this one. */
   readonly depth: number
   isOver = false
@@ -33,11 +24,11 @@ export class LossWatcher implements LossSource {
    * For each clock, a period in which none of the leases can expire, because a renewal never shortens a lease. Each
    * read of an abort signal calls `loss`, so checking every lease there would take quadratic time in a large batch.
    */
-  private readonly safePeriods = new Map<Timer, Lease.Trust>()
+  private readonly safePeriods = new Map<ScopedLease["grant"]["timer"], Lease.Trust>()
   private readonly stops = new Set<() => void>()
   private lost: ScopedLease | undefined
 
-  constructor(outer: LossWatcher | undefined) {
+  constructor(outer: SharedLossWatcher | undefined) {
     this.outer = outer
     this.depth = outer === undefined ? 0 : outer.depth + 1
   }
@@ -88,7 +79,7 @@ export class LossWatcher implements LossSource {
     this.safePeriods.clear()
   }
 
-  private get runningOuter(): LossWatcher | undefined {
+  private get runningOuter(): SharedLossWatcher | undefined {
     let { outer } = this
     while (outer?.isOver === true) outer = outer.outer
     return outer

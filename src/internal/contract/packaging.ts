@@ -1,8 +1,8 @@
 /**
- * What depends on the package that ships the command. The build of the package for Effect 3 replaces this module.
+ * What depends on the package that ships this code. The build of the package for Effect 3 replaces this module.
  */
 
-/** The name under which the user has installed the command. */
+/** The name under which the user has installed this code. */
 export const packageName: string = "effect-lock"
 
 /**
