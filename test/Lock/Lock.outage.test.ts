@@ -1,5 +1,5 @@
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Duration, Effect, Exit, Fiber, Layer, Option, Result, Schedule } from "effect"
+import { Clock, Duration, Effect, Exit, Fiber, Layer, Option, Result, Schedule, Scope } from "effect"
 import {
   Lock,
   LockBackend,
@@ -424,24 +424,27 @@ describe("a waiter whose server goes down", () => {
       assert.include((yield* ended).lines.join(), "could not release")
     }))
 
-  it.effect("keeps a whole operationTimeout to release a lock that was granted after its interruption", () =>
+  it.effect("keeps a whole operationTimeout to release a lock that was granted during a shutdown", () =>
     Effect.gen(function*() {
-      const { holder, provide, real } = yield* backend((real) => ({
+      const { holder, real } = yield* backend()
+      const scope = yield* Scope.make()
+      const closing = yield* LockBackend.make({
+        ...real,
         tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 100),
         release: (request) =>
           Effect.flatMap(
             Clock.currentTimeMillis,
             (now) => now < 2500 ? Effect.fail(refusal("release", "none")) : real.release(request)
           )
-      }))
+      }).pipe(Scope.provide(scope))
       const { release } = yield* hold(real, "k", "other")
-      const fiber = yield* Effect.forkChild(provide(Lock.guard(Effect.never, "k")), immediately)
+      yield* Effect.forkChild(Effect.provideService(Lock.guard(Effect.never, "k"), LockBackend, closing), immediately)
       yield* Effect.all([TestClock.adjust(500), release, TestClock.adjust(50)])
-      const holderAtEnd = yield* Effect.forkChild(Effect.andThen(Fiber.interrupt(fiber), holder("k")), immediately)
+      yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
       yield* TestClock.adjust(100)
       assert.isDefined(yield* holder("k"))
       yield* TestClock.adjust("10 seconds")
-      assert.isUndefined(yield* Fiber.join(holderAtEnd))
+      assert.isUndefined(yield* holder("k"))
     }))
 })
 

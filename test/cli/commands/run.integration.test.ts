@@ -24,13 +24,19 @@ const sh = (script: string) => ["--", "sh", "-c", script]
 
 /** The table of exit codes: the case, its arguments, the code, and the message. `CLOSED` stands for a port. */
 const codes: ReadonlyArray<
-  readonly [what: string, args: ReadonlyArray<string>, code: number | string, line?: RegExp, url?: string]
+  readonly [what: string, args: ReadonlyArray<string>, code: number | string, line?: RegExp | undefined, url?: string]
 > = [
   ["a command that exits with 7", ["a", ...sh("exit 7")], 7],
   ["times of 0", ["--wait", "0", "--grace", "0s", "--at-least-for", "0ms", "a", ...sh("exit 7")], 7],
   ["a ttl of 0", ["--ttl", "0s", "a", ...sh("exit 7")], 64, /more than 0/],
   ["a grace period above its limit", ["--grace", "1m", "a", ...sh("exit 7")], 7, /--grace is cut to 7.*--ttl 240s/],
-  ["a ttl below the URL's timeout", ["--ttl", "9s", "a", ...sh("exit 7")], 7, /^/, "memory:?operationTimeout=10s"],
+  [
+    "a ttl below the URL's timeout",
+    ["--ttl", "9s", "a", ...sh("exit 7")],
+    7,
+    undefined,
+    "memory:?operationTimeout=10s"
+  ],
   ["a swallowed option", ["a", ...sh("exit 7")], 7, /option namespace .*"\?ttl="/, "memory:?namespace=a?ttl=1m"],
   ["a command that died of SIGTERM", ["a", ...sh("kill -TERM $$")], "SIGTERM"],
   ["a command that died of SIGINT", ["a", ...sh("kill -INT $$")], "SIGINT"],
