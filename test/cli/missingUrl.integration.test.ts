@@ -43,15 +43,18 @@ describeAsRoot("without EFFECT_LOCK_URL", { concurrent: true, namespaces: true }
       assert.include((yield* outputOf("run", "a", "--", ...program, "list", "b")).stderr, "EFFECT_LOCK_URL is not set")
     }))
 
-  it.live("under sudo, run warns once, unless it has a URL", () =>
-    Effect.gen(function*() {
-      const underSudo = outputWith({ SUDO_UID: "1000" })
-      const { stderr } = yield* underSudo("run", "a", "--", ...program, "run", "b", "--", "true")
-      assert.match(stderr, /^effect-lock: EFFECT_LOCK_URL is not set, and sudo drops that variable.*--url\n$/)
-      assert.deepStrictEqual(yield* underSudo("run", "--url", `file://${directory}`, "a", "--", "true"), silence)
-      const withVariable = outputWith({ SUDO_UID: "1000", EFFECT_LOCK_URL: `file://${directory}` })
-      assert.deepStrictEqual(yield* withVariable("run", "a", "--", "true"), silence)
-    }))
+  for (const [launcher, env] of [["sudo", { SUDO_UID: "1000" }], ["Turborepo", { TURBO_HASH: "0f3a" }]] as const) {
+    it.live(`under ${launcher}, run warns once, unless it has a URL`, () =>
+      Effect.gen(function*() {
+        const launched = outputWith(env)
+        const { stderr } = yield* launched("run", "a", "--", ...program, "run", "b", "--", "true")
+        const warning = `^effect-lock: EFFECT_LOCK_URL is not set, and ${launcher} drops that variable.*--url\n$`
+        assert.match(stderr, new RegExp(warning))
+        assert.deepStrictEqual(yield* launched("run", "--url", `file://${directory}`, "a", "--", "true"), silence)
+        const withVariable = outputWith({ ...env, EFFECT_LOCK_URL: `file://${directory}` })
+        assert.deepStrictEqual(yield* withVariable("run", "a", "--", "true"), silence)
+      }))
+  }
 
   for (const [name, source] of Object.entries(programs)) {
     it.live(`a wrapped ${name} program warns, unless the user has chosen the directory`, () =>
