@@ -93,6 +93,11 @@ describe.each(runners)("under the fake timers of $name", ({ fake, pass, restore 
   })
 })
 
+it("callers let the event loop run if a test fakes setTimeout, but not Date", async () => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] })
+  assert.isTrue(await letsEventLoopRun().finally(() => vi.useRealTimers()))
+})
+
 describe("under real timers", () => {
   it("a spy on setTimeout does not starve the event loop", async () => {
     const spy = vi.spyOn(globalThis, "setTimeout")
