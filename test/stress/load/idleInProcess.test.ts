@@ -4,7 +4,7 @@ import { describeIdleLock } from "../../support/idleLock/table.ts"
 
 describeIdleLock("memory", memory)
 describeIdleLock("a conditional-write store with a watch", records({ hasWatch: true }))
-describeIdleLock("Cloud Storage", cloudStorage)
+describeIdleLock("Cloud Storage", cloudStorage, { hasLongCooldowns: true })
 describeIdleLock("Kubernetes", kubernetes)
-describeIdleLock("etcd", etcd)
+describeIdleLock("etcd", etcd, { hasLongCooldowns: true })
 describeIdleLock("files", files)

@@ -20,8 +20,8 @@ const loads = [
   { hold: 500, millis: 40_000, maxIdleShare: 0.25, maxWait: 10_000 }
 ]
 
-/** Registers the table for one backend. */
-export const describeIdleLock = (name: string, store: Store, { skip = false } = {}) =>
+/** Registers the table for one backend. `hasLongCooldowns` says that it prolongs a cooldown of 100 ms. */
+export const describeIdleLock = (name: string, store: Store, { hasLongCooldowns = false, skip = false } = {}) =>
   describe.skipIf(skip)(`a contended lock on ${name}`, () => {
     const time = new VirtualTime()
     const started = oncePerFile(store(time))
@@ -66,5 +66,22 @@ export const describeIdleLock = (name: string, store: Store, { skip = false } = 
         const { longestIdle } = yield* contend(time, open, { contenders, key, millis: 40_000 })
         // A waiter with the default schedule can itself sleep for 2 seconds.
         assert.isAtMost(longestIdle, 2500)
+      }))
+
+    test("serves a caller with a wait of 2 seconds beside patient ones", (open, key) =>
+      Effect.gen(function*() {
+        const patient = { hold: 200, pause: 200 }
+        const contenders = [{ hold: 200, pause: 1000, wait: 2000 }, patient, patient, patient]
+        const { failures, turns } = yield* contend(time, open, { contenders, key, millis: 40_000 })
+        const [failed, served] = [failures[0]!, turns[0]!]
+        assert.isAtMost(failed / (failed + served), 0.15, `${failed} calls failed, and ${served} were served`)
+      }))
+
+    if (hasLongCooldowns) return
+    test("stays busy between cooldowns of 100 ms", (open, key) =>
+      Effect.gen(function*() {
+        const contenders = Array.from({ length: 2 }, () => ({ hold: 100, pause: 200, restFor: 100 }))
+        const { idleShare } = yield* contend(time, open, { contenders, key, millis: 15_000 })
+        assert.isAtMost(idleShare, 0.15)
       }))
   })
