@@ -1,8 +1,9 @@
 /** A waiter's subscription to the backend's wake-ups, and the line that it logs after a long wait. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Option, Schedule } from "effect"
+import { Deferred, Effect, Fiber, Option, Schedule } from "effect"
 import { withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { operationsWith } from "../support/backends/operations.ts"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
 import { backend, hold, type Service, unreachable } from "../support/stubBackend.ts"
@@ -38,6 +39,25 @@ describe("wake-ups", () => {
       yield* attemptsWith(() => Effect.ensuring(Effect.andThen(note("begins"), Effect.never), note("ends")), 5000)
       assert.deepStrictEqual(events, ["begins", "ends"])
     }))
+
+  for (const [cooldown, servedAt] of [[100, 1101], [4000, 5000]] as const) {
+    it.effect(`use up no retry at the start of a cooldown of ${cooldown} ms`, () =>
+      Effect.gen(function*() {
+        const wakeUps = [yield* Deferred.make<void>()]
+        const announce = Deferred.succeed(wakeUps[0]!, undefined)
+        const awaitTurn = () => wakeUps.length > 0 ? Deferred.await(wakeUps.pop()!) : Effect.never
+        const { provide, real, sent } = yield* backend(() => ({ awaitTurn }))
+        const holder = operationsWith({ ttl: "1 hour", budget: "1 minute" })(real)
+        const { handle } = yield* holder.acquire("holder")
+        const schedule = Schedule.max([Schedule.spaced(5000), Schedule.recurs(1)])
+        const waiter = yield* Effect.forkChild(provide(Effect.scoped(withLock("k", { schedule }))), immediately)
+        yield* TestClock.adjust(1000)
+        yield* Effect.andThen(holder.release("holder", handle, { closedFor: cooldown }), announce)
+        yield* TestClock.adjust(5000)
+        yield* Fiber.join(waiter)
+        assert.deepStrictEqual(sent.filter(({ verb }) => verb === "acquire").map(({ at }) => at), [0, 1000, servedAt])
+      }))
+  }
 })
 
 describe("a long wait", () => {

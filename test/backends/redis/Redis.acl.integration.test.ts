@@ -45,6 +45,13 @@ const everything = (one: Operations, two: Operations) =>
     const next = yield* two.acquire("b", { willWait: true })
     assert.strictEqual(yield* one.breakLock("b", false), "Draining")
     assert.strictEqual(yield* two.release("b", next.handle, { unanswered: true }), "Released")
+    const [holder, waiter] = [one.with({ key: "rests" }), two.with({ key: "rests" })]
+    const resting = yield* holder.acquire("d")
+    yield* waiter.queue("e")
+    assert.strictEqual(yield* holder.release("d", resting.handle, { closedFor: "1 hour" }), "Released")
+    yield* inTime("the cooldown is announced", waiter.awaitTurn("e"))
+    yield* waiter.release("e")
+    assert.strictEqual(yield* holder.breakLock("closed:d", true), "Broken")
   })
 
 /** Uses every operation on parts. */
@@ -119,6 +126,21 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
       yield* whole.acquire("c", { part, willWait: true })
       yield* locks.queue("d", { part })
     }))
+
+  for (const denial of ["resetchannels", "-publish", "-zrange", "-pubsub"]) {
+    it.live(`with ${denial}, a user starts a cooldown beside a queued waiter, and logs nothing`, () =>
+      Effect.gen(function*() {
+        const { open, visitor } = yield* prepare([...rule, denial])
+        yield* visitor.call("ACL", "SETUSER", "whole", "reset", ">secret", ...rule)
+        const [locks, whole] = [yield* open(), yield* open("app", "whole")]
+        const options = { restFor: "1 hour", ttl: "4 minutes", operationTimeout: "1 minute", wait: 0 } as const
+        const { lines, result } = yield* logged(
+          Effect.provideService(Lock.guard(whole.queue("waiter"), "k", options), LockBackend, locks.backend)
+        )
+        assert.deepStrictEqual([result._tag, lines], ["Success", []])
+        assert.match(String(yield* whole.holder), /^closed:/)
+      }))
+  }
 
   // From 6.2 on, servers check channels unless all channels are allowed by default.
   it.live("the shorter rule for Redis 6.0 is enough on a server that does not check channels", () =>

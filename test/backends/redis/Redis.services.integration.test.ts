@@ -267,6 +267,16 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster behind one a
       assert.deepStrictEqual(yield* woken, ["b", "c"])
     }))
 
+  it.live("a cooldown is announced although its script can't publish", () =>
+    Effect.gen(function*() {
+      const { url, woken } = yield* serverless()
+      const locks = operations(yield* Redis.make({ url }))
+      const { handle } = yield* locks.acquire("a")
+      yield* locks.queue("b")
+      assert.strictEqual(yield* locks.release("a", handle, { closedFor: "1 hour" }), "Released")
+      assert.deepStrictEqual(yield* woken, ["b"])
+    }))
+
   it.live("a client of the Cluster lets the waiter of a plain URL go first", () =>
     Effect.gen(function*() {
       const { port, url, visitor, woken } = yield* serverless()

@@ -46,6 +46,9 @@ export const isBeforeStatus = (version: string): boolean => isBefore(version, "0
 /** Whether a version predates 0.7: pausing and stopping jobs, fairness on all backends, `alsoLock`, async `assertHeld`. */
 export const isBeforeOperators = (version: string): boolean => isBefore(version, "0.7")
 
+/** Whether a version's waiters ignore the message that announces a cooldown. */
+export const isBeforeCooldownWakeUps = (version: string): boolean => isBefore(version, "0.15")
+
 /** A worker process for one version. Its failures are defects. */
 export interface Version {
   readonly send: <Name extends keyof Commands>(name: Name, request: Commands[Name]) => Effect.Effect<Answers[Name]>

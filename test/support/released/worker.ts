@@ -244,7 +244,7 @@ const orders: Answering<keyof Commands> = {
   awaitTurn: async ({ key, millis, ownerId, part, url }) => {
     const locks = await locksOf(url)
     const { awaitTurn } = await locks.runPromise(LockBackend)
-    await locks.runPromise(Effect.timeoutOption(awaitTurn!({ key, ownerId, part }), millis))
+    return Option.isSome(await locks.runPromise(Effect.timeoutOption(awaitTurn!({ key, ownerId, part }), millis)))
   },
   verb: async ({ key, ownerId, part, url, verb, takesTurns, willWait = false, ...rest }) => {
     const locks = await locksOf(url)

@@ -177,7 +177,8 @@ export interface Answers {
     readonly token?: string | undefined
     readonly holders?: ReadonlyArray<Holder>
   }
-  readonly awaitTurn: void
+  /** Whether the caller was woken in time. */
+  readonly awaitTurn: boolean
   /** Whether the tick was still to come. */
   readonly schedule: { readonly isInTime: boolean }
   readonly guardJob: Pick<Holder, "ownerId">

@@ -111,6 +111,28 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", { concurrent: true }, () 
       yield* until("somebody else gets it", Effect.map(holder.tryAcquire("late"), ({ _tag }) => _tag === "Acquired"))
     }))
 
+  const expiries = [
+    ["the first waiter whose entry has not expired", { crashed: 1 }, "first"],
+    ["the waiter that asked last, if all entries have expired", { crashed: 1, first: 2, second: 3 }, "second"]
+  ] as const
+  for (const [whom, expiredAt, woken] of expiries) {
+    it.live(`a cooldown is announced to ${whom}`, () =>
+      Effect.gen(function*() {
+        const open = yield* database
+        const root = yield* migrated(open)
+        const [holder, waiters] = [yield* process(open), yield* process(open)]
+        const { handle } = yield* holder.acquire("holder")
+        for (const ownerId of ["crashed", "first", "second"]) yield* waiters.queue(ownerId)
+        // The other entries expire far in the future, and the later one last.
+        for (const [owner, second] of Object.entries({ first: 9e10, second: 9e10 + 1, ...expiredAt })) {
+          const entry = `${owner}%-${String(second).padStart(11, "0")}`
+          yield* root`UPDATE effect_lock SET queue = regexp_replace(queue, ${`${owner}%-[0-9]+`}, ${entry})`
+        }
+        yield* holder.release("holder", handle, { closedFor: "1 hour" })
+        yield* inTime(`${woken} is woken`, waiters.awaitTurn(woken))
+      }))
+  }
+
   it.live("a waiter that gives up during an outage leaves the queue when the database is back", () =>
     Effect.gen(function*() {
       const open = yield* database
@@ -219,7 +241,9 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", { concurrent: true }, () 
         yield* late.queue("c")
         assert.isFalse(yield* Effect.isSuccess(late.awaitTurn("c")))
         assert.strictEqual(yield* holder.breakLock("b", true), "Broken")
-        yield* late.acquire("c", { willWait: true })
+        const last = yield* late.acquire("c", { willWait: true })
+        yield* waiter.queue("d")
+        assert.strictEqual(yield* late.release("c", last.handle, { closedFor: "1 hour" }), "Released")
       }).pipe(Effect.provide(listener(logged)))
       assert.lengthOf(new Set(logged), 2)
       for (const line of logged) assert.match(line, /fall back to polling: .* is full/)
