@@ -77,6 +77,7 @@ it.live("only the record of the guarded run has a crashCooldown, and not the coo
       const file = globSync(`${new URL(url).pathname}/n-/l-${key}/g*`).sort().at(-1)!
       return JSON.parse(readFileSync(file, "utf8")).crashCooldown
     })
-    const during = yield* Effect.provide(Job.guard(latest, key, skip), FromUrl.layer(url))
+    // A release in the background runs in the acquisition's context. The closing layer waits for it.
+    const during = yield* Effect.provide(Job.guard(latest, key, { ...skip, awaitRelease: false }), FromUrl.layer(url))
     assert.deepStrictEqual([during, yield* latest], [Option.some(60 * minute), undefined])
   }))
