@@ -9,7 +9,7 @@ import { root } from "./setup/dependencies.mjs"
 const fixes: Readonly<Record<string, string>> = {
   format: "dprint fmt",
   api: "node scripts/api.ts",
-  messages: "vitest run --reporter=dot test/repo/messages/"
+  messages: "vitest run --reporter=dot test/repo/messages/messages.test.ts"
 }
 
 const { positionals } = argumentsOf(import.meta.filename, {})

@@ -32,6 +32,18 @@ describe.skipIf(!hasPostgres)("the advice on PostgreSQL", () => {
       assert.lengthOf(yield* root`SELECT 1 FROM pg_tables WHERE schemaname = 'public'`, 1)
     }))
 
+  it.live("a user who does not see the program's table is led to that table, not to a second one", () =>
+    Effect.gen(function*() {
+      const { as, root } = yield* database
+      yield* outcomeOf(as("postgres", "?table=locks.effect_lock&createSchema=true"), ["migrate"])
+      yield* root`ALTER ROLE app SET search_path = locks, public`
+      for (const user of ["postgres", "app"]) {
+        const outcome = yield* outcomeOf(as(user), lock)
+        assert.match(outcome, /^78 .*locks.effect_lock exists. To share its locks.*\(\?table=locks.effect_lock in/)
+      }
+      assert.match(yield* outcomeOf(as("app", "?table=locks.effect_lock"), lock), /^77 .*USAGE on its schema/)
+    }))
+
   it.live("the privileges that each error names suffice in a schema of its own", () =>
     Effect.gen(function*() {
       const { as, root } = yield* database
