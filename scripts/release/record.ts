@@ -14,6 +14,7 @@ import { rolldown } from "rolldown"
 import { removeDuplicates } from "../../test/released/duplicates.ts"
 import { freeze as keepPrograms } from "../../test/released/programs.ts"
 import { capture, captureNotes } from "../../test/released/records.ts"
+import { freeze as keepCopies } from "../../test/support/released/copies.ts"
 import { freeze as keepEffect3 } from "../../test/support/released/effect3.ts"
 import { freeze as keepRights } from "../../test/support/released/rights.ts"
 import { allTestbeds } from "../../test/support/released/stores.ts"
@@ -128,6 +129,8 @@ try {
   checkOut(commit, checkout)
   keepPrograms(checkout, folder)
   keepEffect3(checkout, folder)
+  const [dist, ofEffect3] = [path.join(checkout, "dist"), path.join(checkout, "effect3/dist")]
+  await keepCopies({ "effect-lock": dist, "effect-lock-effect3": ofEffect3 }, folder)
   keepRights(checkout, folder)
   await keepTables(checkout, folder)
   await pack(checkout, folder, commit)
