@@ -62,9 +62,9 @@ describe.skipIf(!deathIsProvable)("a job on file locks whose process is killed",
       Effect.gen(function*() {
         const [script, url] = [import.meta.resolve("./scheduledJob.ts"), yield* freshUrl]
         const first = yield* start(script, [url, ifCrashed])
-        const [due] = yield* first.expect("runs")
+        const [due = ""] = yield* first.expect("runs")
         yield* kill([first])
-        const second = yield* start(script, [url, ifCrashed, due!])
+        const second = yield* start(script, [url, ifCrashed, due])
         assert.deepStrictEqual(yield* second.hear, [outcome, due])
       }).pipe(Effect.provide(NodeServices.layer))
   )

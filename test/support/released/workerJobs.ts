@@ -75,7 +75,7 @@ export const answeringJobs = async (
           )
           const run = innerKey === undefined ? work : Lock.guard(work, innerKey, { ttl: "1 hour" })
           yield* Job.guard(run, key, { atMostFor: "1 hour", atLeastFor: "1 hour", ttl: "2 hours", ifCrashed }).pipe(
-            Effect.andThen(Effect.fail(new Error(`${key} was skipped`))),
+            Effect.andThen(Effect.die(new Error(`${key} was skipped`))),
             Deferred.into(begun),
             Effect.forkDetach
           )
