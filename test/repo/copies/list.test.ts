@@ -1,13 +1,17 @@
 /** The list of what loaded copies share, and the entries that the situations do not reach. */
-import { assert, it } from "@effect/vitest"
-import { defaultSchedule, TimedOut } from "effect-lock"
+import { assert, expectTypeOf, it } from "@effect/vitest"
+import { defaultSchedule, type LockBackend, TimedOut } from "effect-lock"
 import * as Duration from "effect/Duration"
+import type { ClockProperties, ContextKeys } from "../../../src/internal/contract/copies.ts"
 import type * as Marks from "../../../src/internal/contract/reasonMarks.ts"
 import { marked } from "../../../src/internal/contract/reasonMarks.ts"
 import type * as Options from "../../../src/LockOptions.ts"
 import { filesIn, read, root } from "../../support/pages/pages.ts"
 
 const list = "src/internal/contract/copies.ts"
+
+// The slot is part of a public type, which can't extend an internal one.
+expectTypeOf<LockBackend["Service"]>().toExtend<ContextKeys["effect-lock/LockBackend"]>()
 
 /** With a query, a file is loaded anew. */
 const again = <Module>(file: string): Promise<Module> => import(`${root}/${file}?again`)
@@ -18,7 +22,7 @@ it("the list has each registered symbol and each key of the context, and no othe
   )
   const definition = /(?:Symbol\.for|Context4?\.(?:Reference|Service|Tag))\b[^]*?\(\s*["`](effect-lock\/[\w/]+)/g
   const defined = sources.flatMap((file) => [...read(file).matchAll(definition)].map(([, name]) => name))
-  const listed = read(list).match(/(?<=readonly ")effect-lock\/[\w/]+/g)!
+  const listed = read(list).match(/(?<=readonly ")effect-lock\/[\w/]+/g) as Array<keyof (ClockProperties & ContextKeys)>
   assert.deepStrictEqual([...new Set(defined)].sort(), listed.sort())
 })
 
