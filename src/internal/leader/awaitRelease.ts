@@ -4,9 +4,9 @@
  */
 import * as Effect from "effect/Effect"
 import type { Lease } from "../../Lease.ts"
+import { unlessAbandoned } from "../contract/testClock.ts"
 import { isStartedUnder } from "../lock/guarding/leaseContext.ts"
 import { LeaseHandle } from "../lock/holding/leaseHandle.ts"
-import { unlessAbandoned } from "../lock/support/testClock.ts"
 
 /**
  * Waits for `released`. A caller that was started by still-running work of `term` gives up in two cases:
