@@ -3,6 +3,7 @@ import { afterEach, assert, describe, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import { acquire, inspect } from "effect-lock/promises"
 import { fromUrl } from "effect-lock/promises/fromUrl"
+import { Redis } from "ioredis"
 import * as path from "node:path"
 import { vi } from "vitest"
 import { make } from "../../src/backends/redis/connection/driver.ts"
@@ -34,6 +35,22 @@ describe.skipIf(!isInstalled("redis-server"))("on Redis", () => {
     const hasGrown = Effect.zipWith(remaining, Effect.delay(remaining, "5 millis"), (before, after) => after > before)
     await Effect.runPromise(until("the lease is renewed", hasGrown))
     await lock.release().finally(locks.close)
+  })
+
+  it("a connection that is lost under fake timers is replaced, so a later test gets its lock", async () => {
+    const { port, url } = await Effect.runPromise(redis)
+    const locks = fromUrl(url, { defaults: { ttl: "5m", operationTimeout: "1m" } })
+    const admin = new Redis(port, "127.0.0.1")
+    await Promise.all([locks.withLock("reconnect", () => {}), admin.ping()])
+    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] })
+    await admin.call("CLIENT", "KILL", "TYPE", "normal")
+    // The first fake timer is that of the pause before reconnecting.
+    while (vi.getTimerCount() === 0) await new Promise(realImmediate)
+    vi.useRealTimers()
+
+    assert.strictEqual(await locks.withLock("reconnect", { wait: 0 }, () => "ran"), "ran")
+    admin.disconnect()
+    await locks.close()
   })
 
   it.live("commands are sent although Jest has faked nextTick, and so are later ones", () =>

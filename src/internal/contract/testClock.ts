@@ -107,6 +107,12 @@ export const sleepDespiteFakeTimers = (
     })
   })
 
+/** Like `Effect.sleep`, for a pause that a connection must get past even if a test discards its fake timers. */
+export const pauseConnection = (millis: number): Effect.Effect<void> =>
+  Effect.clockWith((clock) =>
+    mayLoseSleeps(clock) ? sleepDespiteFakeTimers(millis, { keepsProcessAlive: true }) : Effect.sleep(millis)
+  )
+
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------

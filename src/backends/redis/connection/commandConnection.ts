@@ -7,6 +7,7 @@
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import type { Cluster, Redis } from "ioredis"
+import { pauseConnection } from "../../../internal/contract/testClock.ts"
 import { type BackendReason, Misconfigured } from "../../../LockError.ts"
 import type { Failovers } from "../../support/connection/failovers.ts"
 import { closed, hasSystemCode, isClientRejected, isReply, isRetryingSentinels, reasonOf } from "../errors.ts"
@@ -234,10 +235,10 @@ export class CommandConnection implements Listener {
     this.isPaused = true
     this.pauseFiber?.interruptUnsafe()
     this.pauseFiber = Effect.runFork(Effect.gen({ self: this }, function*() {
-      yield* Effect.sleep(shortPause)
+      yield* pauseConnection(shortPause)
       this.isPaused = false
       if (isLost || this.user.isWaiting()) this.dial()
-      yield* Effect.sleep(longPause)
+      yield* pauseConnection(longPause)
       this.dial()
     }))
   }
@@ -309,7 +310,8 @@ export class CommandConnection implements Listener {
 // ioredis disconnects from an unhealthy Cluster without saying why, so our error suggests the likely causes.
 const unhealthyClusterHint = ". Does it report cluster_state:ok, and can this machine resolve the names of its nodes?"
 
-const shortPause = "50 millis"
-const longPause = "1 second"
+// The pauses before reconnecting, in milliseconds.
+const shortPause = 50
+const longPause = 1000
 
 const ignore = () => {}
