@@ -11,12 +11,12 @@ import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { until } from "../../support/until.ts"
 
 /** A process whose connection passes through a relay, and that has never waited for a lock. */
-const distantProcess = Effect.gen(function*() {
+const distantProcess = Effect.fnUntraced(function*({ isConnected = true, acceptEviction = false } = {}) {
   const { port } = yield* redisServer()
   let replies = 0
   const link = yield* relay(port, { onPiece: (_, direction) => void (direction === "reply" && replies++) })
-  const context = yield* Layer.build(Redis.layer({ url: `redis://127.0.0.1:${link.port}` }))
-  yield* Effect.provideContext(Lock.guard(Effect.void, "loads the scripts"), context)
+  const context = yield* Layer.build(Redis.layer({ url: `redis://127.0.0.1:${link.port}`, acceptEviction }))
+  if (isConnected) yield* Effect.provideContext(Lock.guard(Effect.void, "loads the scripts"), context)
 
   /** Starts `call`, and delays the first reply by `millis` on the test clock. */
   const withSlowReply = Effect.fnUntraced(function*<A, E>(millis: number, call: Effect.Effect<A, E, LockBackend>) {
@@ -43,15 +43,25 @@ describe.skipIf(!isInstalled("redis-server"))("a waiter's first request to a slo
     "gets a free lock after $replyAfter ms, with an operationTimeout of $operationTimeout ms",
     ({ operationTimeout, replyAfter }) =>
       Effect.gen(function*() {
-        const { withSlowReply } = yield* distantProcess
+        const { withSlowReply } = yield* distantProcess()
         const call = Lock.guard(Effect.succeed("ran"), "k", { ...patient, operationTimeout })
         assert.strictEqual(yield* Fiber.join(yield* withSlowReply(replyAfter, call)), "ran")
       })
   )
 
+  it.effect.each([false, true])(
+    "gets a free lock if connecting takes over a second, with acceptEviction: %s",
+    (acceptEviction) =>
+      Effect.gen(function*() {
+        const { withSlowReply } = yield* distantProcess({ isConnected: false, acceptEviction })
+        const call = Lock.guard(Effect.succeed("ran"), "k", { ...patient, operationTimeout: 2000 })
+        assert.strictEqual(yield* Fiber.join(yield* withSlowReply(1200, call)), "ran")
+      })
+  )
+
   it.effect("that is refused leaves time to queue the caller, which is woken by the release", () =>
     Effect.gen(function*() {
-      const { port, withSlowReply } = yield* distantProcess
+      const { port, withSlowReply } = yield* distantProcess()
       const rival = yield* Layer.build(Redis.layer({ url: `redis://127.0.0.1:${port}` }))
       const lease = yield* Effect.provideContext(Lock.withLock("k"), rival)
       const call = Lock.guard(Effect.succeed("ran"), "k", { ...patient, operationTimeout: 500 })
