@@ -14,7 +14,13 @@ import { until } from "../../support/until.ts"
 const distantProcess = Effect.fnUntraced(function*({ isConnected = true, acceptEviction = false } = {}) {
   const { port } = yield* redisServer()
   let replies = 0
-  const link = yield* relay(port, { onPiece: (_, direction) => void (direction === "reply" && replies++) })
+  const connections = new Set<unknown>()
+  const link = yield* relay(port, {
+    onPiece: (_, direction, client) => {
+      connections.add(client)
+      if (direction === "reply") replies++
+    }
+  })
   const context = yield* Layer.build(Redis.layer({ url: `redis://127.0.0.1:${link.port}`, acceptEviction }))
   if (isConnected) yield* Effect.provideContext(Lock.guard(Effect.void, "loads the scripts"), context)
 
@@ -28,7 +34,7 @@ const distantProcess = Effect.fnUntraced(function*({ isConnected = true, acceptE
     link.heal("arrives")
     return fiber
   })
-  return { port, withSlowReply }
+  return { connections, context, port, withSlowReply }
 })
 
 // Without an outage budget, the first timeout fails the call.
@@ -50,12 +56,15 @@ describe.skipIf(!isInstalled("redis-server"))("a waiter's first request to a slo
   )
 
   it.effect.each([false, true])(
-    "gets a free lock if connecting takes over a second, with acceptEviction: %s",
+    "that times out while it connects leaves the connection for the next call, with acceptEviction: %s",
     (acceptEviction) =>
       Effect.gen(function*() {
-        const { withSlowReply } = yield* distantProcess({ isConnected: false, acceptEviction })
+        const { connections, context, withSlowReply } = yield* distantProcess({ isConnected: false, acceptEviction })
         const call = Lock.guard(Effect.succeed("ran"), "k", { ...patient, operationTimeout: 2000 })
-        assert.strictEqual(yield* Fiber.join(yield* withSlowReply(1200, call)), "ran")
+        const first = yield* withSlowReply(1200, Effect.flip(call))
+        assert.include(yield* Fiber.join(first), { _tag: "LockBackendError" })
+        assert.strictEqual(yield* Effect.provideContext(call, context), "ran")
+        assert.strictEqual(connections.size, 1)
       })
   )
 
