@@ -107,7 +107,10 @@ export const sleepDespiteFakeTimers = (
     })
   })
 
-/** Like `Effect.sleep`, for a pause that a connection must get past even if a test discards its fake timers. */
+/**
+ * Sleeps before a reconnection. A plain `Effect.sleep` that starts under fake timers never ends once the test restores
+ * the real ones, so the client would never reconnect.
+ */
 export const pauseConnection = (millis: number): Effect.Effect<void> =>
   Effect.clockWith((clock) =>
     mayLoseSleeps(clock) ? sleepDespiteFakeTimers(millis, { keepsProcessAlive: true }) : Effect.sleep(millis)
