@@ -9,7 +9,7 @@ import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import type * as Scope from "effect/Scope"
 
-/** Wraps statements, so that the layer waits for them when it closes. */
+/** Wraps the statements of each request, so that the layer learns when they end. */
 export type TrackStatements = <A, E>(statements: Effect.Effect<A, E>) => Effect.Effect<A, E>
 
 /**

@@ -1,0 +1,61 @@
+/** The command that moves locks out of an application's SQLite file, as the page and the log give it. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Schedule } from "effect"
+import { Job } from "effect-lock"
+import * as FromUrl from "effect-lock/fromUrl"
+import { closeSync, openSync } from "node:fs"
+import { run } from "../../../support/commandLine.ts"
+import { logged } from "../../../support/logged.ts"
+import { until } from "../../../support/until.ts"
+import { blockWith, lacksAny, shell, temporaryFolder } from "./terminal.ts"
+
+const urlOf = (folder: string, file: string, table: string): FromUrl.LockUrl =>
+  `sqlite://${folder}/${encodeURIComponent(file)}?migrate=true&table=${encodeURIComponent(table)}`
+
+/** The command in the warning that a layer logs if a second library has the file's index open. */
+const loggedCommand = Effect.fnUntraced(function*(folder: string, file: string, table: string) {
+  const { lines } = yield* logged(Effect.scoped(Effect.gen(function*() {
+    const secondLibrary = Effect.acquireRelease(
+      Effect.sync(() => openSync(`${folder}/${file}-shm`, "r")),
+      (fd) => Effect.sync(() => closeSync(fd))
+    )
+    yield* Effect.provide(secondLibrary, FromUrl.layer(urlOf(folder, file, table)))
+  })))
+  return /: (sqlite3 .*)$/.exec(lines.join())![1]!
+})
+
+const yearly = Schedule.cron(`0 0 1 ${(new Date().getUTCMonth() + 6) % 12 + 1} *`, "UTC")
+
+const pagesCommand = () => Effect.succeed(blockWith("docs/backends/sql.md", "sqlite3 app.db"))
+
+describe.skipIf(lacksAny("sqlite3"))("moving the locks to a SQLite file of their own", () => {
+  const cases = [
+    ["the page", pagesCommand, "app.db", "effect_lock"],
+    ["the log", loggedCommand, "app.db", "main.job_locks"],
+    ["the log", loggedCommand, "-Ann's app.db", "my \"locks\" $€"],
+    ["the log", loggedCommand, "locks.db", "effect_lock"]
+  ] as const
+  for (const [source, commandOf, file, table] of cases) {
+    it.live(`the command of ${source} keeps a persistent lock and a job's pause, in ${table} of ${file}`, () =>
+      Effect.gen(function*() {
+        const folder = yield* temporaryFolder
+        const codeIn = (file: string, ...args: ReadonlyArray<string>) =>
+          Effect.map(run(args, { env: { EFFECT_LOCK_URL: urlOf(folder, file, table) } }), ({ code }) => code)
+        const acquire = (file: string, owner: string) =>
+          codeIn(file, "acquire", "deploy", "--owner", owner, "--ttl", "1h", "--try")
+        assert.strictEqual(yield* acquire(file, "first"), 0)
+        yield* Job.schedule(Effect.void, "report", yearly, { atMostFor: "1 minute" }).pipe(
+          Effect.raceFirst(until("the job has a record", Effect.map(Job.list(), (jobs) => jobs.length > 0))),
+          Effect.provide(FromUrl.layer(urlOf(folder, file, table)))
+        )
+        assert.strictEqual(yield* codeIn(file, "pause", "report", "--for", "1h"), 0)
+
+        const command = yield* commandOf(folder, file, table)
+        yield* shell(folder)(command)
+        const target = command.split(" ").at(-1)!
+        assert.notStrictEqual(target, file)
+        assert.strictEqual(yield* acquire(target, "second"), 75)
+        assert.strictEqual(yield* codeIn(target, "resume", "report"), 0)
+      }))
+  }
+})
