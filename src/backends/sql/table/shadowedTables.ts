@@ -24,12 +24,14 @@ export const warnOfShadowedTables = (sql: SqlClient, table: string): Effect.Effe
 interface Shadowing {
   readonly own: string
   readonly shadowed: string
+  /** The oldest table on the search path. `searchPath.ts` advises the oldest too, or two processes would swap tables. */
+  readonly oldest: string
 }
 
-const warningOf = ({ own, shadowed }: Shadowing): string =>
+const warningOf = ({ oldest, own, shadowed }: Shadowing): string =>
   `${own} shadows ${shadowed} on the search path, and processes that use different tables do not exclude each other. `
-  + `Unless you want both tables, stop the processes that use ${own}, drop it, and set table: `
-  + `${JSON.stringify(shadowed)} (?table= in a URL) everywhere, including for migrate`
+  + `Unless you want both tables, stop the processes that use ${own === oldest ? shadowed : own}, drop it, and set `
+  + `table: ${JSON.stringify(oldest)} (?table= in a URL) everywhere, including for migrate`
 
 const shadowings = `WITH namesakes AS (
   SELECT c.oid, format('%s.%s', n.nspname, c.relname) AS name,
@@ -37,7 +39,8 @@ const shadowings = `WITH namesakes AS (
   FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
   WHERE c.relname = (SELECT relname FROM pg_catalog.pg_class WHERE oid = to_regclass($1::text))
 )
-SELECT own.name AS own, other.name AS shadowed
+SELECT own.name AS own, other.name AS shadowed,
+  (SELECT name FROM namesakes WHERE place >= own.place ORDER BY oid LIMIT 1) AS oldest
 FROM namesakes own JOIN namesakes other ON other.place > own.place
 WHERE own.oid = to_regclass($1::text)
 ORDER BY other.place`

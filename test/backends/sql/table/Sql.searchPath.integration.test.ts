@@ -1,0 +1,172 @@
+/** The warnings about a second lock table on PostgreSQL. Each role has a schema of its own name, first on its path. */
+import { assert, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { Lock } from "effect-lock"
+import * as SqlFence from "effect-lock/fences/Sql"
+import * as Sql from "effect-lock/layers/Sql"
+import type { SqlClient } from "effect/sql/SqlClient"
+import { on, postgresClient } from "../../../support/backends/sqlClients.ts"
+import { logged } from "../../../support/logged.ts"
+import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
+import { hasPostgres, postgresServer } from "../../../support/servers/PostgresServer.ts"
+import { describeDatabase } from "../describeDatabase.ts"
+
+const lockWith = (options?: Sql.Options) => {
+  const lock = Lock.guard(Effect.void, "k", { ttl: "5 minutes", operationTimeout: "1 minute" })
+  return Effect.provide(Effect.andThen(lock, lock), Sql.layer(options))
+}
+
+const migrations: Readonly<Record<string, Effect.Effect<void, unknown, SqlClient>>> = {
+  "SqlLock.migrate": Sql.migrate(),
+  "migrate: true": lockWith({ migrate: true })
+}
+
+const advisedBy = (warnings: ReadonlyArray<string>) =>
+  warnings.map((line) => /(?:\?table=|table: ")(\w+)\.effect_lock/.exec(line)?.[1])
+
+describeDatabase("a second lock table in PostgreSQL", hasPostgres, () => {
+  const roles = ["web", "worker", "cron"]
+  const server = oncePerFile(Effect.tap(postgresServer(), ({ port }) =>
+    Effect.orDie(
+      Effect.flatMap(
+        postgresClient(port),
+        (root) => Effect.forEach(roles, (role) => root`CREATE ROLE ${root(role)} LOGIN`)
+      )
+    )))
+  let databases = 0
+
+  /** A new database that has a lock table in each of `schemas`, oldest first. */
+  const databaseWith = Effect.fnUntraced(function*(...schemas: ReadonlyArray<string>) {
+    const { port } = yield* server
+    const database = `d${++databases}`
+    yield* (yield* postgresClient(port)).unsafe(`CREATE DATABASE ${database}`)
+    const root = yield* postgresClient(port, { database })
+    const execute = (statement: string) => root.unsafe(statement).unprepared
+    for (const role of roles) yield* execute(`CREATE SCHEMA AUTHORIZATION ${role}`)
+    for (const schema of schemas) {
+      yield* execute(Sql.ddl("pg", `${schema}.effect_lock`).join())
+      yield* execute(`GRANT SELECT, INSERT, UPDATE ON ${schema}.effect_lock TO web, worker, cron`)
+    }
+    /** Runs a program as a new process, and returns its lines about a second table. */
+    const warningsOf = Effect.fnUntraced(function*(
+      username: string,
+      program: Effect.Effect<unknown, unknown, SqlClient>,
+      searchPath?: string
+    ) {
+      const startupOptions = searchPath && `-c search_path=${searchPath}`
+      const client = yield* postgresClient(port, { database, username, startupOptions })
+      const { lines, result } = yield* logged(on(client)(program))
+      yield* Effect.fromResult(result)
+      return lines.filter((line) => line.includes("do not exclude each other"))
+    }, Effect.scoped)
+    return { execute, warningsOf, share: execute("GRANT USAGE ON SCHEMA web, worker, cron TO PUBLIC") }
+  })
+
+  for (const [name, migration] of Object.entries(migrations)) {
+    it.live(`${name} creates the first table without a warning`, () =>
+      Effect.gen(function*() {
+        assert.isEmpty(yield* (yield* databaseWith()).warningsOf("web", migration))
+      }))
+
+    it.live(`${name} warns once that it creates a second table, and names both`, () =>
+      Effect.gen(function*() {
+        const { share, warningsOf } = yield* databaseWith("worker")
+        const [warning = "", ...more] = yield* warningsOf("web", migration)
+        assert.match(
+          warning,
+          /worker\.effect_lock exists, but .* create web\.effect_lock\..*\?table=worker\.effect_lock /
+        )
+        assert.isEmpty(more)
+        assert.isEmpty(yield* warningsOf("web", migration))
+        yield* share
+        assert.deepStrictEqual(advisedBy(yield* warningsOf("cron", migration)), ["worker"])
+      }))
+
+    it.live(`${name} warns before it creates the table`, () =>
+      Effect.gen(function*() {
+        const { execute, warningsOf } = yield* databaseWith("worker")
+        yield* execute("REVOKE CREATE ON SCHEMA web FROM web")
+        assert.deepStrictEqual(advisedBy(yield* warningsOf("web", Effect.flip(migration))), ["worker"])
+      }))
+
+    it.live(`${name} on a client with its own search_path warns only of a table in public, even a younger one`, () =>
+      Effect.gen(function*() {
+        assert.isEmpty(yield* (yield* databaseWith("worker")).warningsOf("postgres", migration, "web"))
+        const { warningsOf } = yield* databaseWith("worker", "public")
+        const warnings = yield* warningsOf("postgres", migration, "web")
+        assert.deepStrictEqual(advisedBy(warnings), ["public"])
+        assert.notInclude(warnings[0], "worker")
+        assert.isEmpty(yield* warningsOf("postgres", migration, "web"))
+      }))
+
+    it.live(`${name} and locks work if a catalog is forbidden`, () =>
+      Effect.gen(function*() {
+        for (const object of ["pg_attribute", "FUNCTION has_schema_privilege(oid, text)", "pg_settings"]) {
+          const { execute, warningsOf } = yield* databaseWith("worker")
+          yield* execute(`REVOKE ALL ON ${object} FROM PUBLIC`)
+          yield* warningsOf("web", migration)
+          yield* warningsOf("web", lockWith())
+        }
+      }))
+  }
+
+  it.live("SqlLock.migrate warns before it creates a table that shadows one later on the search path", () =>
+    Effect.gen(function*() {
+      const { execute, warningsOf } = yield* databaseWith("public")
+      yield* execute("REVOKE CREATE ON SCHEMA web FROM web")
+      assert.deepStrictEqual(advisedBy(yield* warningsOf("web", Effect.flip(Sql.migrate()))), ["public"])
+    }))
+
+  it.live("a process warns once of a table in a schema that it may use, unless it has chosen its schema", () =>
+    Effect.gen(function*() {
+      const { share, warningsOf } = yield* databaseWith("worker", "web")
+      assert.isEmpty(yield* warningsOf("web", lockWith()))
+      yield* share
+      const warnings = yield* warningsOf("web", Effect.andThen(lockWith(), lockWith()))
+      assert.lengthOf(warnings, 1)
+      assert.match(warnings[0]!, /worker\.effect_lock exists, but this user's search_path selects web\.effect_lock/)
+      assert.isEmpty(yield* warningsOf("web", lockWith({ table: "web.effect_lock" })))
+      assert.isEmpty(yield* warningsOf("web", lockWith(), "web"))
+    }))
+
+  it.live("all processes and migrations advise the oldest of three tables, even if they may not use it", () =>
+    Effect.gen(function*() {
+      const { execute, warningsOf } = yield* databaseWith("worker", "cron", "web")
+      yield* execute("GRANT USAGE ON SCHEMA cron TO web, worker")
+      yield* execute("GRANT USAGE ON SCHEMA web TO cron")
+      for (const role of roles) {
+        for (const program of [lockWith(), ...Object.values(migrations)]) {
+          assert.deepStrictEqual(advisedBy(yield* warningsOf(role, program)), ["worker"], role)
+        }
+      }
+    }))
+
+  it.live("a migration whose older table shadows a younger one advises the older one too", () =>
+    Effect.gen(function*() {
+      const { share, warningsOf } = yield* databaseWith("worker", "public")
+      yield* share
+      assert.deepStrictEqual(advisedBy(yield* warningsOf("web", lockWith())), ["worker"])
+      assert.deepStrictEqual(advisedBy(yield* warningsOf("worker", Sql.migrate())), ["worker"])
+      const named = yield* warningsOf("worker", Sql.migrate({ table: "worker.effect_lock" }))
+      assert.deepStrictEqual(advisedBy(named), ["worker"])
+      assert.include(named[0], "that use public.effect_lock, drop it")
+    }))
+
+  it.live("a fence's migration warns if its table shadows another on the search path", () =>
+    Effect.gen(function*() {
+      const { warningsOf } = yield* databaseWith()
+      assert.isEmpty(yield* warningsOf("postgres", SqlFence.migrate()))
+      assert.deepStrictEqual(advisedBy(yield* warningsOf("web", SqlFence.migrate())), ["public"])
+    }))
+
+  it.live("a process that finds no table is led to the oldest one", () =>
+    Effect.gen(function*() {
+      const { execute, warningsOf } = yield* databaseWith("worker", "cron")
+      yield* execute("GRANT USAGE ON SCHEMA cron TO web")
+      const advice = Effect.flatMap(
+        Effect.flip(lockWith()),
+        ({ message }) => Effect.sync(() => assert.deepStrictEqual(advisedBy([message]), ["worker"]))
+      )
+      yield* warningsOf("web", advice)
+    }))
+})
