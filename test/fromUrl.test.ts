@@ -1,9 +1,12 @@
 /** Locks by URL, as far as they need no server. */
-import { assert, describe, it } from "@effect/vitest"
+import { assert, describe, it, vi } from "@effect/vitest"
 import { Config, ConfigProvider, Duration, Effect, type Layer, Option, Redacted } from "effect"
-import { Lock, type LockBackend, withLock } from "effect-lock"
+import { Lock, LockBackend, withLock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
+import { fromUrl } from "effect-lock/promises/fromUrl"
+import { Warned } from "../src/internal/contract/optionWarnings.ts"
 import { logged } from "./support/logged.ts"
+import { withVariables } from "./support/servers/variables.ts"
 
 const variables = ConfigProvider.fromUnknown({ NAME: "LOCKS", LOCKS: "memory:?ttl=5m", TTL: "20 seconds" })
 
@@ -80,5 +83,53 @@ describe("FromUrl", () => {
     Effect.gen(function*() {
       const options = Object.create({ variable: "LOCKS", defaults: { ttl: Config.Duration("TTL") } })
       assert.strictEqual(yield* ttlInSeconds(FromUrl.layerConfig(options)), 20)
+    }))
+})
+
+describe("EFFECT_LOCK_NAMESPACE, which only the command line uses", () => {
+  const linesOf = Effect.fnUntraced(function*(inVariable: string, url: FromUrl.LockUrl, options?: FromUrl.Options) {
+    yield* withVariables({ EFFECT_LOCK_URL: inVariable, EFFECT_LOCK_NAMESPACE: "cron" })
+    const { lines, result } = yield* logged(Effect.provide(LockBackend, FromUrl.layer(Redacted.make(url), options)))
+    return { lines, namespace: (yield* Effect.fromResult(result)).namespace }
+  }, Effect.scoped)
+
+  it.effect("FromUrl.layer warns if its URL is EFFECT_LOCK_URL, and advises the namespace that it keeps", () =>
+    Effect.gen(function*() {
+      const without = yield* linesOf("memory:", "memory:")
+      assert.match(without.lines.join("\n"), /^only the command line reads .* no namespace.* namespace: ""$/)
+      assert.strictEqual(without.namespace ?? "", "")
+      const other = yield* linesOf("memory:?namespace=shop", "memory:?namespace=shop")
+      assert.match(other.lines.join("\n"), /^only the command line reads .* namespace, with the URL's value$/)
+      assert.strictEqual(other.namespace, "shop")
+    }))
+
+  it.effect("FromUrl.layer is silent for another URL, the same namespace, or a namespace in its options", () =>
+    Effect.gen(function*() {
+      assert.isEmpty((yield* linesOf("memory:?ttl=1m", "memory:")).lines)
+      assert.isEmpty((yield* linesOf("memory:?namespace=cron", "memory:?namespace=cron")).lines)
+      assert.isEmpty((yield* linesOf("memory:", "memory:", { namespace: "" })).lines)
+    }))
+
+  it.effect("FromUrl.layer reads neither variable on Deno, which would prompt for a permission", () =>
+    Effect.gen(function*() {
+      const { env } = process
+      const read: Array<string | symbol> = []
+      yield* Effect.addFinalizer(() => Effect.sync(() => void (vi.unstubAllGlobals(), process.env = env)))
+      vi.stubGlobal("Deno", {})
+      process.env = new Proxy(env, { get: (target, name) => (read.push(name), Reflect.get(target, name)) })
+      yield* Effect.provide(Effect.void, FromUrl.layer("memory:"))
+      assert.isEmpty(read.filter((name) => String(name).startsWith("EFFECT_LOCK_")))
+    }))
+
+  it.live("fromUrl warns through its logger", () =>
+    Effect.gen(function*() {
+      yield* withVariables({ EFFECT_LOCK_URL: "memory:", EFFECT_LOCK_NAMESPACE: "cron" })
+      // Test files share a process, which logs each warning only once.
+      const forget = Effect.map(Warned, (warned) => warned.clear())
+      yield* Effect.acquireRelease(forget, () => forget)
+      const warn = vi.fn()
+      const locks = fromUrl(process.env["EFFECT_LOCK_URL"], { logger: { ...console, warn } })
+      yield* Effect.promise(() => locks.withLock("k", () => {}).finally(() => locks.close()))
+      assert.include(warn.mock.calls.join(), "only the command line reads EFFECT_LOCK_NAMESPACE")
     }))
 })
