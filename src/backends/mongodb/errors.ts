@@ -5,6 +5,7 @@
 import type { BackendReason } from "../../LockError.ts"
 import * as Requests from "../records/clients/requests.ts"
 import * as CredentialLapses from "../support/errors/credentialLapses.ts"
+import { inAllProcesses } from "../support/errors/placeAdvice.ts"
 
 /** An error of the driver, or an entry of a command's `writeErrors`. */
 export interface Failure extends Requests.Failure {
@@ -59,12 +60,14 @@ const outOfDiskSpace = 14_031
 
 const generalAdvice = "check the connection string, the server's version and the collection's validator"
 
+const useOwnCollection = `give the locks a collection of their own, ${inAllProcesses}`
+
 const permanentErrors: ReadonlyArray<readonly [codes: ReadonlyArray<string | number>, advice: string]> = [
   // A validator refused the write, the server lacks a feature, or a file in the connection string is missing.
   [[2, 9, 14, 59, 72, 73, 115, 121, 168, 238, 322, 323, 334, 40_415, "ENOENT"], generalAdvice],
   [[13_297], "a database exists whose name differs only in case: spell it that way, in all processes"],
-  [[duplicateKey], "the collection has a unique index that locks can't satisfy: give them a collection of their own"],
-  [[61, 66, 31_025], "the collection is sharded by another key than _id: give locks a collection of their own"],
+  [[duplicateKey], `the collection has a unique index that locks can't satisfy: ${useOwnCollection}`],
+  [[61, 66, 31_025], `the collection is sharded by another key than _id: ${useOwnCollection}`],
   [[166], "the collection is a view: use a plain one"],
   [[148], "locks need majority reads: set enableMajorityReadConcern"]
 ]

@@ -5,6 +5,7 @@ import { type BackendReason, Unreachable } from "../../LockError.ts"
 import * as Requests from "../records/clients/requests.ts"
 import * as CredentialLapses from "../support/errors/credentialLapses.ts"
 import { connectTimeout } from "../support/errors/errorOutcome.ts"
+import { findOrCreate, inAllProcesses } from "../support/errors/placeAdvice.ts"
 
 /** The settings and connection state that are needed to explain a failed request. */
 export interface ErrorContext extends CredentialLapses.CredentialHistory {
@@ -75,14 +76,18 @@ const permanentErrors: Readonly<Record<number, string>> = {
   10_023: storageFullAdvice("the server's JetStream storage is full", "its max_file_store"),
   10_026: "the bucket or the account has reached max_consumers, and each list needs a consumer: raise it",
   10_054: "the bucket's maximum value size is too small for a lock: remove it",
-  10_109: "the bucket is sealed, and takes no writes: use another one"
+  10_109: `the bucket is sealed, and takes no writes: use another one, ${inAllProcesses}`
 }
 
 // A leaf node with its own JetStream domain does not see the hub's bucket. The advice warns of that, because creating a
 // second bucket on the leaf node would let a lock have two holders.
 const missingBucketAdvice = ({ bucket, domain, serverDomain }: ErrorContext): string => {
   const name = domain ?? serverDomain
-  if (!name) return `there is no such bucket: nats kv add ${bucket}`
+  if (!name) {
+    const creation = `create it: nats kv add ${bucket}`
+    const advice = findOrCreate({ kind: "bucket", settings: "servers, account and bucket name", creation })
+    return `there is no such bucket: ${advice}`
+  }
   const shown = typeof name === "string" && /^[\w-]{1,200}$/.test(name) ? `"${name}"` : "of this server"
   return `there is no such bucket in the JetStream domain ${shown}. If other processes use one in another domain, `
     + "name that in the option domain (in a URL: ?domain=NAME): two buckets do not exclude each other. "

@@ -7,6 +7,7 @@ import * as Effect from "effect/Effect"
 import type { BackendReason } from "../../LockError.ts"
 import * as Requests from "../records/clients/requests.ts"
 import { natsJetStream, natsKv, natsTransport } from "../support/drivers/nats.ts"
+import { inAllProcesses } from "../support/errors/placeAdvice.ts"
 import { misconfigured } from "../support/options/layerOptions.ts"
 import { unmetRequirementOf } from "./bucketCheck.ts"
 import { connector, hasUnusedLogin } from "./connection.ts"
@@ -74,7 +75,9 @@ export const openBucket = Effect.fnUntraced(function*({ bucket, client, domain, 
     const { config, ts } = yield* readCheckedStatus(session)
     const requirement = unmetRequirementOf(config)
     if (requirement !== undefined) {
-      return yield* misconfigured(`the bucket "${bucket}" can lose locks: create one ${requirement}`)
+      return yield* misconfigured(
+        `the bucket "${bucket}" can lose locks: create one ${requirement}, and use it ${inAllProcesses}`
+      )
     }
     if (ts !== undefined) return Date.parse(ts)
     return Number((yield* send(() => kv.put(clockKey, "").then(() => kv.get(clockKey))))?.created)

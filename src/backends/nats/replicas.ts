@@ -7,6 +7,7 @@
 import * as Effect from "effect/Effect"
 import type { BackendReason } from "../../LockError.ts"
 import * as Requests from "../records/clients/requests.ts"
+import { inAllProcesses } from "../support/errors/placeAdvice.ts"
 import { misconfigured } from "../support/options/layerOptions.ts"
 
 /** The fields that we need from the `INFO` message, which a server sends to the clients connected to it. */
@@ -46,7 +47,7 @@ export const check = (bucketName: string, entries: Entries, send: Requests.Send)
   const refuse = (culprit: string) =>
     misconfigured(
       `the bucket "${bucketName}" has several replicas, and ${culprit} can then grant a lock twice: `
-        + "use NATS 2.9.21 or newer on every server, or a bucket with one replica"
+        + `use NATS 2.9.21 or newer on every server, or a bucket with one replica, ${inAllProcesses}`
     )
   let last: { readonly leader: string | undefined; readonly verdict: Promise<Verdict> } | undefined
   const verdictOn = (leader: string | undefined): Promise<Verdict> => {

@@ -6,6 +6,7 @@ import { type BackendReason, Unauthorized } from "../../LockError.ts"
 import * as Aws from "../records/clients/aws/client.ts"
 import type * as Requests from "../records/clients/requests.ts"
 import { versionsOf } from "../support/drivers/versions.ts"
+import { inAllProcesses } from "../support/errors/placeAdvice.ts"
 import { misconfigured } from "../support/options/layerOptions.ts"
 
 /** Turns "no such object" into a result that keeps the `Server` header, and rethrows any other failure. */
@@ -41,13 +42,14 @@ export const keyWithoutKms = misconfigured(
 
 /** The failure for an object that a lifecycle rule will delete, which would free its lock. */
 export const objectExpires = misconfigured(
-  "a lifecycle rule deletes the locks' objects: use a prefix that no rule covers, or pass acceptExpiration "
-    + "(in a URL: ?acceptExpiration=true)"
+  `a lifecycle rule deletes the locks' objects: use a prefix that no rule covers, ${inAllProcesses}, or pass `
+    + "acceptExpiration (in a URL: ?acceptExpiration=true)"
 )
 
 /** The failure for an object replicated from another bucket. Conditional writes can't exclude that bucket's writers. */
 export const objectIsReplica = misconfigured(
-  "the lock's object is a replica from another bucket: use that bucket, or a prefix that is not replicated"
+  "the lock's object is a replica from another bucket: use that bucket, or a prefix that is not replicated, "
+    + inAllProcesses
 )
 
 // -----------------------------------------------------------------------------

@@ -8,6 +8,7 @@ import * as Requests from "../records/clients/requests.ts"
 import type * as StoreLayer from "../records/clients/storeLayer.ts"
 import { writeInProgress } from "../records/spuriousConflicts.ts"
 import { s3 } from "../support/drivers/s3.ts"
+import { findOrCreate } from "../support/errors/placeAdvice.ts"
 import {
   addEncryptionAdvice,
   asConflict,
@@ -44,7 +45,11 @@ export const open = Effect.fnUntraced(
     const makeClient = (overrides?: object) => new Sdk.S3Client({ ...pool.options, ...overrides })
     const { causeOfDelay, resolveConfig, headersOf, request, send } = yield* Aws.open(settings.client, makeClient, {
       permissions: "s3:GetObject, s3:PutObject and s3:ListBucket",
-      missing: `create the bucket "${Bucket}", or correct its name`
+      missing: findOrCreate({
+        kind: "bucket",
+        settings: "bucket name and endpoint (?endpoint= in a URL)",
+        creation: `create the bucket "${Bucket}"`
+      })
     })
 
     // An old SDK silently drops `IfMatch` and `IfNoneMatch`, and would overwrite other holders' locks. So build a

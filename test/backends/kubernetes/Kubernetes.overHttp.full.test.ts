@@ -206,7 +206,10 @@ describe("in a cluster", () => {
       const directory = yield* folder
       const nowhere = yield* Effect.flip(Kubernetes.makeInCluster({ directory, endpoint: "http://127.0.0.1:1" }))
       assert.strictEqual(nowhere.reason._tag, "Misconfigured")
-      assert.match(nowhere.message, /layerKubeconfig/)
+      assert.match(
+        nowhere.message,
+        /layerKubeconfig, or the URL k8s:\/\/NAMESPACE, with the pods' Kubernetes namespace/
+      )
       const noAddress = yield* Effect.flip(
         Kubernetes.makeInCluster({ directory }).pipe(
           Effect.provideService(ConfigProvider.ConfigProvider, ConfigProvider.fromUnknown({}))

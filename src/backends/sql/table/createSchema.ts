@@ -25,7 +25,7 @@ export const check = Effect.fnUntraced(function*(
   if (table.schema === undefined) {
     return yield* misconfigured(
       "the option createSchema needs a table with a schema, such as table: \"locks.effect_lock\" "
-        + "(?table=locks.effect_lock in a URL)"
+        + "(?table=locks.effect_lock in a URL). If processes already use a lock table, name that one"
     )
   }
 })
