@@ -163,6 +163,7 @@ const observerOf = (
     name: backendName,
     capabilities,
     defaults,
+    sharesPlaces: true,
     tryAcquire: (request) => process.learning(request.key, Effect.suspend(() => tryAcquire(request, process.clock))),
     renew: ({ handle, key, ownerId, ttl }) =>
       Effect.map(

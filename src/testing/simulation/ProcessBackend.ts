@@ -9,6 +9,7 @@ import type { BackendState } from "../../internal/lock/backendState.ts"
 import type { LockBackend } from "../../LockBackend.ts"
 import { operationTimeout } from "./Invariants.ts"
 import type { Model, Surroundings } from "./Model.ts"
+import { makeOwnerIds } from "./OwnerIds.ts"
 import type { Process } from "./Process.ts"
 
 /**
@@ -38,6 +39,7 @@ export class ProcessBackend {
   backend: LockBackend["Service"]
   /** The current backend and all earlier ones. */
   readonly backends: Array<LockBackend["Service"]> = []
+  readonly ownerIds: () => string = makeOwnerIds()
   isClosing = false
   private readonly model: Model
   private scope: Scope.Closeable

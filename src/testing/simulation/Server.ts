@@ -29,12 +29,13 @@ export const serverOf = (of: Surroundings): Model => {
   const draw = chance(seed, 10)
   const pushes = draw() < (mix.push ?? 0)
   const closes = draw() < 0.7
+  const sharesPlaces = draw() < 0.7
   return {
     truthOf: lockOf,
     open: (process) => {
       const direct = clientOf(lockOf, network, process, pushes, oracles.onTold)
       const client = mix.connections === undefined ? direct : pooled(direct, mix.connections, oracles)
-      return LockBackend.LockBackend.make({ ...client, capabilities: { ...client.capabilities, closes } })
+      return LockBackend.LockBackend.make({ ...client, sharesPlaces, capabilities: { ...client.capabilities, closes } })
     },
     ...(mix.calls === "jobs" ? { mostUntilFree: 1.05 * (ttl + atLeastFor) } : {}),
     restart: (forgets, millis) => {

@@ -9,6 +9,7 @@ import * as Leader from "../../Leader.ts"
 import type { LockBackend } from "../../LockBackend.ts"
 import { atLeastFor, ttl } from "./Faults.ts"
 import type { CallError } from "./Invariants.ts"
+import { leaseOf } from "./OwnerIds.ts"
 import { instanceOf, type ProcessBackend } from "./ProcessBackend.ts"
 import type { Run } from "./RunInvariants.ts"
 import type { Chance } from "./World.ts"
@@ -83,9 +84,8 @@ const asRun = <A, E>(
 ): Effect.Effect<A | undefined, E> =>
   Effect.uninterruptibleMask((restore) => {
     const { of: { runs }, process } = host
-    const lease = instanceOf(backend)?.queues.get(key)?.grant?.holder
-    // Skip the work if this call no longer holds the lock. Its process may have been paused right after acquiring it.
-    if (lease?.callId?.startsWith(`${name}.`) !== true) return Effect.undefined
+    const lease = leaseOf(instanceOf(backend), key, name)
+    if (lease === undefined) return Effect.undefined
     const { faultCount } = host
     const isWell = () => !process.dead && host.faultCount === faultCount && !backend.slot.closed
     const run: Run = { key, process, lease, askedAt, isWell }

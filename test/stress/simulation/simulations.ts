@@ -39,7 +39,7 @@ export type Shape = Pick<Simulation.Options, "processes" | "rounds" | "keepHisto
 export interface Outcome {
   readonly violations: ReadonlyArray<{ readonly oracle: string; readonly at?: number; readonly detail: string }>
   readonly faults: ReadonlyArray<unknown>
-  readonly counts: Pick<Simulation.Counts, "acquired" | "trustedWrites" | "lost">
+  readonly counts: Pick<Simulation.Counts, "acquired" | "trustedWrites" | "lost"> & Partial<Simulation.Counts>
   readonly history: ReadonlyArray<string>
 }
 

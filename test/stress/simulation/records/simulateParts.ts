@@ -2,9 +2,9 @@
  * Histories of one lock with parts on the modelled store of records: plain callers, readers and permits, with limits that
  * disagree, and beside processes of the release before parts.
  */
-import { Cause, Effect, Exit, Fiber } from "effect"
+import { Cause, Effect, Exit, Fiber, Option } from "effect"
 import { reservedFor } from "../../../../src/backends/support/fairness/reservationRule.ts"
-import { OwnerIds } from "../../../../src/internal/lock/support/ownerId.ts"
+import { LeaseHandle } from "../../../../src/internal/lock/holding/leaseHandle.ts"
 import * as Records from "../../../../src/layers/Records.ts"
 import * as Lock from "../../../../src/Lock.ts"
 import { LockBackend } from "../../../../src/LockBackend.ts"
@@ -14,6 +14,7 @@ import { Faults, type Mix, ttl } from "../../../../src/testing/simulation/Faults
 import { Oracles } from "../../../../src/testing/simulation/Invariants.ts"
 import type { Model, Surroundings } from "../../../../src/testing/simulation/Model.ts"
 import { Network } from "../../../../src/testing/simulation/Network.ts"
+import { asCall } from "../../../../src/testing/simulation/OwnerIds.ts"
 import { Process } from "../../../../src/testing/simulation/Process.ts"
 import { instanceOf, ProcessBackend } from "../../../../src/testing/simulation/ProcessBackend.ts"
 import { Runs } from "../../../../src/testing/simulation/RunInvariants.ts"
@@ -171,18 +172,18 @@ const watched = (service: LockBackend["Service"], checker: Checker): LockBackend
   })
 }
 
-const as = <A, E>(host: ProcessBackend, name: string, call: Effect.Effect<A, E, LockBackend>): Effect.Effect<A, E> => {
-  let made = 0
-  return call.pipe(
-    Effect.provideService(LockBackend, host.backend),
-    Effect.provideService(OwnerIds, () => `${name}.${made++}`)
-  )
-}
+const as = <A, E>(host: ProcessBackend, name: string, call: Effect.Effect<A, E, LockBackend>): Effect.Effect<A, E> =>
+  call.pipe(Effect.provideService(LockBackend, host.backend), asCall(name, host.ownerIds))
 
 type Call = Effect.Effect<unknown, { readonly _tag: string }, LockBackend>
 
 // Without a limit it takes only all of the lock.
-const callOf = (next: Chance, body: Effect.Effect<void>, limit: number | undefined, renews: boolean): Call => {
+const callOf = (
+  next: Chance,
+  body: Effect.Effect<void, never, LockBackend>,
+  limit: number | undefined,
+  renews: boolean
+): Call => {
   const wait = next() < 0.15 ? 0 : next() < 0.6 ? "forever" as const : 100 + next() * 2 * ttl
   const options = { wait, ...(renews ? {} : { renewEvery: false as const }) }
   const kind = next()
@@ -213,7 +214,11 @@ const caller = (host: ProcessBackend, checker: Checker, index: number, limit: nu
         checker.checkTrustedLeases()
         return Effect.sleep(next() * longest)
       })
-      const body = Effect.replicateEffect(step, steps, { discard: true })
+      const countIfInherited = Effect.map(Lock.current(key), (lease) => {
+        const callId = Option.isSome(lease) ? LeaseHandle.heldOf(lease.value)?.callId : undefined
+        if (callId?.startsWith(`${name}.`) === false) oracles.counts.inherited++
+      })
+      const body = Effect.andThen(countIfInherited, Effect.replicateEffect(step, steps, { discard: true }))
       const fiber = yield* Effect.forkChild(as(host, name, callOf(next, body, limit, mix.renews !== false)))
       const fault = faults.ofCall(process.id, number)
       if (fault !== undefined) yield* Effect.andThen(Effect.sleep(fault.by), Fiber.interrupt(fiber))

@@ -4,13 +4,13 @@
 import { Duration, Effect, Fiber, Option } from "effect"
 import { type Part, reader, whole } from "../../../../../src/internal/contract/parts.ts"
 import { LeaseHandle } from "../../../../../src/internal/lock/holding/leaseHandle.ts"
-import { OwnerIds } from "../../../../../src/internal/lock/support/ownerId.ts"
 import type { Lease } from "../../../../../src/Lease.ts"
 import * as Lock from "../../../../../src/Lock.ts"
 import { LockBackend } from "../../../../../src/LockBackend.ts"
 import * as Permits from "../../../../../src/Permits.ts"
 import { ttl } from "../../../../../src/testing/simulation/Faults.ts"
 import type { CallError } from "../../../../../src/testing/simulation/Invariants.ts"
+import { asCall, reportSuccessor } from "../../../../../src/testing/simulation/OwnerIds.ts"
 import { instanceOf, type ProcessBackend } from "../../../../../src/testing/simulation/ProcessBackend.ts"
 import { type Chance, chance } from "../../../../../src/testing/simulation/World.ts"
 import { type Checker, key } from "./checker.ts"
@@ -65,7 +65,7 @@ const longHold = 12_000
  * They are released in the end.
  */
 export const deserters = (
-  { backend, of: { seed } }: ProcessBackend,
+  { backend, of: { seed }, ownerIds }: ProcessBackend,
   checker: Checker,
   limit: number
 ): Effect.Effect<void> =>
@@ -85,7 +85,7 @@ export const deserters = (
     yield* desert.pipe(
       guard,
       Effect.provideService(LockBackend, backend),
-      Effect.provideService(OwnerIds, ownerIds("long")),
+      asCall("long", ownerIds),
       Effect.exit
     )
     for (const request of asked) {
@@ -102,15 +102,10 @@ export const freshCall = (
   Effect.sync(acquired).pipe(
     limit === undefined ? Lock.guard(key, { ttl }) : Permits.make(key, limit, { ttl }).withPermits(limit),
     Effect.provideService(LockBackend, host.backend),
-    Effect.provideService(OwnerIds, ownerIds("fresh")),
+    asCall("fresh", host.ownerIds),
     Effect.exit,
     Effect.asVoid
   )
-
-const ownerIds = (name: string) => {
-  let made = 0
-  return () => `${name}.${made++}`
-}
 
 const partOf = ({ all, limit, read }: Habits, next: Chance): Part => {
   const kind = next()
@@ -121,7 +116,7 @@ const partOf = ({ all, limit, read }: Habits, next: Chance): Part => {
 
 const callOf = (call: Call): Effect.Effect<void> =>
   Effect.suspend(() => {
-    const { checker, name, part, host: { backend, of: { oracles, world }, process } } = call
+    const { checker, name, part, host: { backend, of: { oracles, world }, ownerIds, process } } = call
     const { troubles } = process
     const isOut = checker.queueOutages.onCall(backend, key) || process.isOut.has(key)
     const isReleaseFailing = instanceOf(backend)?.queues.get(key)?.grant?.releaseError !== undefined
@@ -129,11 +124,12 @@ const callOf = (call: Call): Effect.Effect<void> =>
     world.note(`${name} wants ${part.permits} of ${part.limit}`)
     return Effect.andThen(Effect.sync(() => checker.onCall(name, part)), wayOf(call)).pipe(
       Effect.provideService(LockBackend, backend),
-      Effect.provideService(OwnerIds, ownerIds(name)),
+      asCall(name, ownerIds),
       Effect.onExit((exit) =>
         Effect.sync(() => {
           checker.onWaited(name)
           oracles.onExit(process, { name, key, isClosed: backend.slot.closed }, before, exit)
+          reportSuccessor(oracles, instanceOf(backend), key)
         })
       ),
       Effect.exit,
@@ -171,8 +167,7 @@ const body = ({ checker, name, next, part, host }: Call, face: Lease | undefined
     const lease = LeaseHandle.heldOf(face)!
     world.note(`${name} begins as ${lease.ownerId}`)
     process.isOut.delete(key)
-    oracles.counts.acquired++
-    if (lease.handOverIndex > 0) oracles.counts.handedOver++
+    oracles.onAcquired(name, lease)
     checker.onLease({ process, lease, part })
     // Many are short, so that leases pass from caller to caller.
     const isShort = next() < 0.6
