@@ -1,6 +1,8 @@
 /** A free lock reaches its waiter, on two backends that poll. `test/stress/load/idle*` have the other backends. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { LockBackend } from "effect-lock"
+import { minServiceShare, overloadBesideLoops } from "../support/idleLock/arrivals.ts"
 import { contend } from "../support/idleLock/load.ts"
 import { records, sqlite } from "../support/idleLock/storesInProcess.ts"
 import { describeIdleLock } from "../support/idleLock/table.ts"
@@ -8,6 +10,14 @@ import { VirtualTime } from "../support/idleLock/virtualTime.ts"
 
 describeIdleLock("SQLite", sqlite)
 describeIdleLock("a conditional-write store", records({ hasWatch: false }))
+
+it.live("control: an overloaded service on SQL misses its turns if its callers inherit no places", () =>
+  Effect.gen(function*() {
+    const time = new VirtualTime()
+    const open = Effect.flatMap(yield* sqlite(time), (inner) => LockBackend.make({ ...inner, sharesPlaces: false }))
+    const { serviceShare } = yield* time.run("control", overloadBesideLoops(time, open, "k"))
+    assert.isBelow(serviceShare, minServiceShare / 2)
+  }))
 
 it.live("persistent waiters on SQL get over a quarter of the turns beside as many ordinary waiters", () =>
   Effect.gen(function*() {

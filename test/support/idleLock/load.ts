@@ -15,7 +15,8 @@ export interface Contender {
   readonly restFor?: number
 }
 
-const about = (millis: number) => Effect.flatMap(Random.nextBetween(0.5 * millis, 1.5 * millis), Effect.sleep)
+/** Sleeps for `millis`, give or take a half. */
+export const about = (millis: number) => Effect.flatMap(Random.nextBetween(0.5 * millis, 1.5 * millis), Effect.sleep)
 
 /** Runs the contenders for `millis`. Waits that are unfinished by then count too. A cooldown is not idle time. */
 export const contend = Effect.fnUntraced(function*(
