@@ -55,3 +55,19 @@ export const watched = (call: Promise<unknown>): () => string => {
 /** What a message for async code must not contain. */
 export const wordsOfEffect =
   /fiber|layer|scope|schedule|duration\.|node_modules\/effect\/|\b(Effect|Lock|Job|Leader)\.|guard/i
+
+/** Checks that the message of an error, and of those in its `reason` and `cause`, can be copied and assigned to. */
+export const assertKeepsMessage = (error: unknown): void => {
+  assert.instanceOf(error, Error)
+  const { message } = error
+  assert.strictEqual(structuredClone(error).message, message)
+  // BullMQ's sandbox copies an error in this way.
+  const ownProperties = Object.getOwnPropertyNames(error).map((name) => [name, Reflect.get(error, name)])
+  assert.strictEqual(JSON.parse(JSON.stringify(Object.fromEntries(ownProperties))).message, message)
+  error.message = `order 7: ${message}`
+  assert.strictEqual(error.message, `order 7: ${message}`)
+  error.message = message
+  assert.notProperty(JSON.parse(JSON.stringify({ ...error })), "message")
+  if (isLockError(error)) assert.notProperty(JSON.parse(JSON.stringify(error)), "message")
+  for (const inner of [Reflect.get(error, "reason"), error.cause]) if (inner instanceof Error) assertKeepsMessage(inner)
+}

@@ -3,6 +3,7 @@
  * synchronous work, so a signal that only a timer aborts would let the work write after its lease has expired.
  */
 import { checksKey, type SignalChecks } from "../../contract/copies.ts"
+import { storeMessage } from "../support/storeMessage.ts"
 
 /** Runs `check` before each reading of `aborted`, `reason` or `throwIfAborted()`. `check` may abort the signal. */
 export const checkOnRead = (controller: AbortController, check: () => void): void => {
@@ -67,7 +68,7 @@ const runChecks = (checks: SignalChecks): void => {
   if (abortMessage === undefined) return
   // `abort` and its listeners may read the signal again.
   checks.check = checks.abortMessage = undefined
-  controller.abort(new DOMException(abortMessage, "AbortError"))
+  controller.abort(storeMessage(new DOMException(abortMessage, "AbortError")))
 }
 
 const extend = (native: AbortSignal): AbortSignal => {
