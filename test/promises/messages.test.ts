@@ -1,9 +1,10 @@
 /** Each way in which an error reaches async code keeps its `message`. promises.test.ts has the errors of `withLock`. */
-import { assert, it } from "@effect/vitest"
+import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { LockBackend, LockBackendError, Misconfigured, Unreachable } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
 import { QuorumNotReached } from "effect-lock/layers/Redlock"
-import { acquire, fenceOf, type Held, inspect, lockHealth, type Locks } from "effect-lock/promises"
+import { acquire, fenceOf, fromLayer, type Held, inspect, lockHealth, type Locks } from "effect-lock/promises"
 import { jobHealth, lead, pauseJob, schedule } from "effect-lock/promises/jobs"
 import { acquirePersistent, extendPersistent } from "effect-lock/promises/persistent"
 import { assertHeld } from "effect-lock/promises/sql"
@@ -12,8 +13,6 @@ import { once } from "node:events"
 import { Worker } from "node:worker_threads"
 import { aborted, assertKeepsMessage, failure, never } from "./calls.ts"
 import { instance, memory, nightly, pass, sleep, useInstances } from "./instances.ts"
-
-useInstances()
 
 type Work = (held: Held) => Promise<void>
 
@@ -125,28 +124,33 @@ const errors: ReadonlyArray<readonly [name: string, text: RegExp, errorOf: (lock
   }]
 ]
 
-it.for(errors)("the error of %s keeps its message", async ([, text, errorOf]) => {
-  const error = await errorOf(instance())
-  assert.match((error as Error).message, text)
-  assertKeepsMessage(error)
-})
+describe("in one thread", () => {
+  useInstances()
 
-it("a message that the work has changed survives the enclosing call", async () => {
-  const locks = instance()
-  const addContext = (error: Error) => Promise.reject(Object.assign(error, { message: "order 7" }))
-  const error = await failure(locks.withLock("k", () => locks.withLock("", never).catch(addContext)))
-  assert.propertyVal(error, "message", "order 7")
-})
+  it.for(errors)("the error of %s keeps its message", async ([, text, errorOf]) => {
+    const error = await errorOf(instance())
+    assert.match((error as Error).message, text)
+    assertKeepsMessage(error)
+  })
 
-it("the error of a user's own layer stays as it is", async () => {
-  const own = Object.freeze(new DOMException("mine"))
-  assert.strictEqual(await failure(inspect(failingWith(own), "k")), own)
+  it("a message that the work has changed survives the enclosing call", async () => {
+    const locks = instance()
+    const addContext = (error: Error) => Promise.reject(Object.assign(error, { message: "order 7" }))
+    const error = await failure(locks.withLock("k", () => locks.withLock("", never).catch(addContext)))
+    assert.propertyVal(error, "message", "order 7")
+  })
+
+  it("the error of a user's own layer stays as it is", async () => {
+    const own = Object.freeze(new DOMException("mine"))
+    assert.strictEqual(await failure(inspect(failingWith(own), "k")), own)
+  })
 })
 
 it("a worker thread receives the message", async ({ onTestFinished }) => {
   const echo =
     "const { parentPort, workerData } = require('node:worker_threads'); parentPort.postMessage(workerData.message)"
-  const error = await failure(instance().withLock("", never)) as Error
+  await using locks = fromLayer(Memory.layer())
+  const error = await failure(locks.withLock("", never)) as Error
   const worker = new Worker(echo, { eval: true, workerData: error })
   onTestFinished(async () => void await worker.terminate())
   assert.deepStrictEqual(await once(worker, "message"), [error.message])
