@@ -3,7 +3,7 @@
  * synchronous work, so a signal that only a timer aborts would let the work write after its lease has expired.
  */
 import { checksKey, type SignalChecks } from "../../contract/copies.ts"
-import { storeMessage } from "../support/storeMessage.ts"
+import { storeMessage } from "../../contract/storeMessage.ts"
 
 /** Runs `check` before each reading of `aborted`, `reason` or `throwIfAborted()`. `check` may abort the signal. */
 export const checkOnRead = (controller: AbortController, check: () => void): void => {
