@@ -106,6 +106,17 @@ export const testHttpServer = (project: Project): void => {
       )
     }
 
+    test("a check that fails, dies or hangs neither cancels a reply nor ends its checks", [[
+      /timeout\("2 seconds"\)/,
+      "timeout(100)"
+    ]], (server) =>
+      Effect.gen(function*() {
+        yield* server.request("/troubled/silent/1")
+        yield* server.said("checked 1")
+        assert.lengthOf(yield* Lock.inspect("chat"), 1)
+        assert.strictEqual(yield* textOf(yield* server.request("/reply/short/2")), "row\nlast row\n")
+      }))
+
     for (const [awaited, take] of [["the lock", withLock("chat")], ["a permit", slots.takeScoped(1)]] as const) {
       test(`a new message cancels a reply that waits for ${awaited}`, [], (server) =>
         Effect.gen(function*() {
@@ -229,13 +240,16 @@ const bodies = {
 }
 
 let latest
+const replyAfter = (badChecks) => (body, id) => {
+  latest = id
+  const isLatest = Effect.suspend(() => badChecks.shift() ?? Effect.sync(() => (console.log("checked " + id), id === latest)))
+  return reply("chat", isLatest, body)
+}
 const handlers = {
   download,
   timed: (body) => Effect.timeout(download(body), "1 hour"),
-  reply: (body, id) => {
-    latest = id
-    return reply("chat", Effect.sync(() => id === latest), body)
-  }
+  reply: replyAfter([]),
+  troubled: replyAfter([Effect.fail("down"), Effect.die("bug"), Effect.never])
 }
 
 const handle = ({ path: { body, handler, id } }) =>
