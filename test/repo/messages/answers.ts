@@ -47,7 +47,9 @@ const redis = section("redis", [
   ["it is full", reply("OOM command not allowed when used memory > 'maxmemory'.")],
   ["it has too many clients", reply("ERR max number of clients reached")],
   ["it is a node of a cluster", reply("MOVED 3999 127.0.0.1:6381")],
-  ["it lacks a command", reply("ERR unknown command 'EVALSHA'")],
+  ["it lacks a command", reply("ERR unknown command 'PUBSUB'")],
+  ["it is a Sentinel", reply("ERR unknown command 'EVALSHA'")],
+  ["it is not a Sentinel", reply("ERR unknown command 'SENTINEL'")],
   [
     "it allows a command in no script",
     reply("ERR This Redis command is not allowed from script script: 5f1c, on @user_script:9.")
@@ -56,7 +58,7 @@ const redis = section("redis", [
   ["the lock's key holds other data", reply("WRONGTYPE Operation against a key")],
   ["no Sentinel answers", new Error("All sentinels are unreachable.")],
   ["the client that was passed is subscribed", new Error("Connection in subscriber mode")]
-], (error) => Redis.reasonOf(error, endpoint))
+], (error) => Redis.withSentinelAdvice(Redis.reasonOf(error, endpoint)))
 
 const failed = (node: string, error: Error) => ({ node, reason: Redis.reasonOf(error, node) })
 

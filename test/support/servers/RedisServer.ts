@@ -64,7 +64,7 @@ export const redisServerWithTls = ({ cert, key }: Certificate, ...args: Readonly
       tlsPort = 10_000 + Math.floor(Math.random() * 22_000)
       return ["--tls-port", String(tlsPort), "--tls-auth-clients", "no", ...files, ...args]
     })
-    return { ...server, tlsPort, ca }
+    return { ...server, tlsPort, ca, secret }
   })
 
 /** Whether redis-server was built with TLS. */
