@@ -5,9 +5,13 @@ import { Fence } from "effect-lock"
 import * as SqlFence from "effect-lock/fences/Sql"
 import { on } from "../../../support/backends/sqlClients.ts"
 import { allMysqls, mysqlDatabase, postgresDatabase } from "../../../support/backends/sqlDatabases.ts"
+import { blocksOf } from "../../../support/pages/CodeBlock.ts"
+import { sectionOf } from "../../../support/pages/pages.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
 import { inTime, until } from "../../../support/until.ts"
-import { blockWith } from "./terminal.ts"
+
+const blocks = blocksOf("", sectionOf("docs/operations.md", "A lock is stuck"))
+  .filter(({ code }) => code.includes("effect_lock_fence"))
 
 const databases = [
   ["PostgreSQL", hasPostgres, postgresDatabase(), "pg_blocking_pids", "idle_in_transaction_session_timeout"],
@@ -40,7 +44,7 @@ for (const [name, isThere, database, wordOfBlock, idleSetting] of databases) {
     it.live("succeeds after the runbook's statements", () =>
       Effect.gen(function*() {
         const { assertTakeover, sql } = yield* setUp("SELECT 1")
-        const [find = "", end = ""] = blockWith("docs/operations.md", wordOfBlock).split("\n")
+        const [find = "", end = ""] = blocks.find(({ code }) => code.includes(wordOfBlock))!.code.split("\n")
         // InnoDB refreshes its list of transactions only if nobody has read it for 100 ms.
         const sessions = Effect.delay(sql.unsafe<{ pid: number }>(find).unprepared, "200 millis")
         yield* until("the session is found", Effect.map(sessions, (rows) => rows.length === 1))
