@@ -2,12 +2,12 @@
  * The holder of a lock, as a backend reports it. It is for people and logs, never for decisions: the lock may have
  * changed hands by the time the answer is read.
  */
-import * as Context from "effect/Context"
 import * as DateTime from "effect/DateTime"
 import * as Duration from "effect/Duration"
 import { NodeInspectSymbol } from "effect/Inspectable"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import { sharedReference } from "./internal/contract/copies.ts"
 import { inWords, isReading, Part, shared, sumsOf } from "./internal/contract/parts.ts"
 
 /**
@@ -72,9 +72,7 @@ export type Holder = typeof Holder.Type
  *
  * @internal
  */
-export const HolderProcess = Context.Reference<number | undefined>("effect-lock/HolderProcess", {
-  defaultValue: () => undefined
-})
+export const HolderProcess = sharedReference("effect-lock/HolderProcess", () => undefined)
 
 /**
  * One line about a holder, for error messages and listings: who, since when, and for how much longer.

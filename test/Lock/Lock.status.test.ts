@@ -9,6 +9,7 @@ import { TestClock } from "effect/testing"
 import * as KeyValueLock from "../../examples/custom-backend/KeyValueLock.ts"
 import * as KeyValueStore from "../../examples/custom-backend/KeyValueStore.ts"
 import { holderOf } from "../../src/backends/redlock/holder.ts"
+import { Holder } from "../../src/Holder.ts"
 import { reader } from "../../src/internal/contract/parts.ts"
 import { waiterOf } from "../../src/Status.ts"
 import { MemoryRecords } from "../support/backends/memoryRecords.ts"
@@ -163,6 +164,12 @@ describe("a status", () => {
       assert.deepStrictEqual(back, status)
       const { holders, ...rest } = JSON.parse(JSON.stringify(status))
       assert.deepInclude(holders[0], { ownerId: "holder", draining: true })
+      // The schemas list all fields, so a new field that the JSON omits fails here.
+      const namesIn = ({ fields }: { fields: object }) =>
+        Object.keys(fields).map((name) => name.replace(/^(waited|remaining)$/, "$1Millis"))
+      assert.hasAllKeys({ holders, ...rest }, namesIn(Status.Status))
+      assert.hasAllKeys(rest.reservation, namesIn(Status.Waiter))
+      assert.hasAllKeys(holders[0], namesIn(Holder))
       assert.deepStrictEqual(rest, {
         permits: 2,
         limit: 3,
