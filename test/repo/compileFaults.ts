@@ -4,7 +4,8 @@
  */
 import { lauxlib, lua, type Prototype, to_jsstring, to_luastring } from "fengari"
 import * as path from "node:path"
-import { API, type Diagnostic } from "typescript/unstable/sync"
+import type { Diagnostic } from "typescript/unstable/sync"
+import { startCompiler } from "./compiler.ts"
 
 /** A changed file of TypeScript. */
 export interface ChangedFile {
@@ -31,7 +32,7 @@ export const faultsOfFiles = (root: string, files: ReadonlyArray<ChangedFile>): 
   const config = at("tsconfig.mutants.json")
   const texts = new Map(files.map(({ text }, index) => [names[index]!, text]))
   texts.set(config, JSON.stringify({ extends: "./tsconfig.json", include: [], files: names }))
-  const api = new API({
+  const api = startCompiler({
     cwd: root,
     fs: { readFile: (name) => texts.get(name), fileExists: (name) => texts.has(name) || undefined }
   })

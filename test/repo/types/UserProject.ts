@@ -2,7 +2,8 @@
 import { execFileSync } from "node:child_process"
 import { copyFileSync, cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { API, type Project } from "typescript/unstable/sync"
+import type { API, Project } from "typescript/unstable/sync"
+import { startCompiler } from "../compiler.ts"
 
 const root = path.join(import.meta.dirname, "../../..")
 
@@ -29,7 +30,7 @@ export class UserProject {
     copyFileSync(path.join(root, "package.json"), path.join(installed, "package.json"))
     writeFileSync(path.join(this.folder, "package.json"), JSON.stringify({ type: "module" }))
     tsc(this.folder, "--init")
-    this.compiler = new API({ cwd: this.folder })
+    this.compiler = startCompiler({ cwd: this.folder })
   }
 
   /** Compiles only these files, because another file's imports could load a type that they fail to load. */
