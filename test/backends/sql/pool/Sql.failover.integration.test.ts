@@ -7,7 +7,7 @@ import { Effect, Exit, Layer, Scope } from "effect"
 import { LockBackend, PersistentLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import * as Reactivity from "effect/reactivity/Reactivity"
-import type { SqlClient } from "effect/sql/SqlClient"
+import { SqlClient } from "effect/sql/SqlClient"
 import { writeFileSync } from "node:fs"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
 import { join } from "node:path"
@@ -135,16 +135,35 @@ for (const { isThere, name, open, pair, session, unfit } of databases) {
         yield* until("no connection is left there", Effect.andThen(tries, canWrite))
       }))
 
-    it.live("ends all its connections after one attempt, behind a proxy that resets them", () =>
+    // A release is sent only once. An attempt's retries would use connections meanwhile, which then stay in the pool.
+    // On the test clock, no idle connection closes, so only the replaced ones count as ended.
+    it.effect("ends all its connections after one request, behind a proxy that resets them", () =>
       Effect.gen(function*() {
         const { primary, replica } = yield* pair
         const host = yield* hostName(replica, "reset")
         const client = yield* open(host.port)
         const before = yield* sessionsOf(client)
         host.target = primary
-        // The attempt's own retry may already reach the primary.
-        yield* Effect.ignore(operations(yield* locksOn(client)).tryAcquire("behind a proxy"))
-        yield* until("the pool's connections have ended", () => host.ended >= before.length)
+        yield* failureOf(operations(yield* locksOn(client)).release("behind a proxy"))
+        yield* until("the pool's connections have ended", () => host.ended === before.length)
+      }))
+
+    it.effect("ends its read-only connections although it lends a writable one first", () =>
+      Effect.gen(function*() {
+        const { primary, replica } = yield* pair
+        const host = yield* hostName(replica, "reset")
+        const client = yield* open(host.port)
+        const writable = yield* Scope.fork(yield* Effect.scope)
+        yield* Effect.scoped(Effect.gen(function*() {
+          yield* Effect.replicateEffect(client.reserve, 3)
+          host.target = primary
+          yield* Scope.provide(client.reserve, writable)
+        }))
+        // The writable connection returns to the pool last, just before the replacement begins.
+        const spare = Effect.andThen(Scope.close(writable, Exit.void), open(primary))
+        const locks = yield* locksOn(client, { spare: () => Layer.effect(SqlClient, spare) })
+        yield* failureOf(operations(locks).release("a"))
+        yield* until("the read-only connections have ended", () => host.ended === 3)
       }))
 
     it.live.each(["extend", "release"] as const)(
