@@ -110,6 +110,30 @@ describeDatabase("a second lock table in PostgreSQL", hasPostgres, () => {
       }))
   }
 
+  const withSchema = (table: string) => ({
+    "SqlLock.migrate": Sql.migrate({ table, createSchema: true }),
+    "migrate: true": lockWith({ table, migrate: true, createSchema: true })
+  })
+
+  for (const [name, migration] of Object.entries(withSchema("locks.effect_lock"))) {
+    it.live(`${name} warns before it creates a table with a schema beside one in public`, () =>
+      Effect.gen(function*() {
+        const { warningsOf } = yield* databaseWith("public")
+        assert.deepStrictEqual(advisedBy(yield* warningsOf("web", Effect.flip(migration))), ["public"])
+        const [warning = "", ...more] = yield* warningsOf("postgres", migration)
+        assert.match(warning, /public\.effect_lock exists, but the option table .* create locks\.effect_lock\./)
+        assert.isEmpty(more)
+        assert.isEmpty(yield* warningsOf("postgres", migration))
+      }))
+
+    it.live(`${name} creates a table with a schema quietly beside a tenant's, or an unrelated one in public`, () =>
+      Effect.gen(function*() {
+        const { execute, warningsOf } = yield* databaseWith("worker")
+        yield* execute("CREATE TABLE public.effect_lock (id int)")
+        assert.isEmpty(yield* warningsOf("postgres", migration))
+      }))
+  }
+
   it.live("SqlLock.migrate warns before it creates a table that shadows one later on the search path", () =>
     Effect.gen(function*() {
       const { execute, warningsOf } = yield* databaseWith("public")
