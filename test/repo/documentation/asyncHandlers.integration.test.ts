@@ -5,7 +5,7 @@ import { Lock } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import { once } from "node:events"
 import { mkdirSync, writeFileSync } from "node:fs"
-import { get, type IncomingMessage } from "node:http"
+import { Agent, get, type IncomingMessage } from "node:http"
 import * as path from "node:path"
 import { text } from "node:stream/consumers"
 import { temporaryFolder } from "../../../src/cli/drill/temporaryFolder.ts"
@@ -43,7 +43,7 @@ it("each fragment compiles in the page's handler", async () => {
  * Starts the page's server with its streamed response, begins a download, and queues a rival for its lock. The lock
  * lasts an hour, so only a release can give it to the rival.
  */
-const startDownload = Effect.fnUntraced(function*(rows: string, cutOffMillis: number) {
+const startDownload = Effect.fnUntraced(function*(rows: string, cutOffMillis: number, keepAlive = false) {
   const patient = replaced(
     programWith(codeOf("Stream a response")),
     `wait: "2s", operationTimeout: "500ms"`,
@@ -57,9 +57,11 @@ const startDownload = Effect.fnUntraced(function*(rows: string, cutOffMillis: nu
   const redis = yield* redisServer()
   const locks = yield* Layer.build(RedisLock.layer({ url: redis.url }))
   const server = yield* startHttpExample(file, { REDIS_URL: redis.url })
-  const request = get(server.url, { agent: false }).on("error", () => {})
-  yield* Effect.addFinalizer(() => Effect.sync(() => request.destroy()))
-  const response: IncomingMessage = (yield* Effect.promise(() => once(request, "response")))[0]
+  const agent = new Agent({ keepAlive, maxSockets: 1 })
+  yield* Effect.addFinalizer(() => Effect.sync(() => agent.destroy()))
+  const send = async (): Promise<IncomingMessage> =>
+    (await once(get(server.url, { agent }).on("error", () => {}), "response"))[0]
+  const response = yield* Effect.promise(send)
   const rival = yield* Effect.forkChild(Effect.provide(Lock.guard(Effect.void, "export"), locks))
   const status = Effect.provide(Lock.status("export"), locks)
   yield* until("the rival waits", status, ({ waiting }) => Option.contains(waiting, 1))
@@ -67,7 +69,7 @@ const startDownload = Effect.fnUntraced(function*(rows: string, cutOffMillis: nu
     assert.strictEqual(yield* inTime("the server exits", server.stop("SIGTERM")), 0)
     yield* inTime("the rival gets the lock", Fiber.join(rival))
   })
-  return { response, shutDown }
+  return { response, send, shutDown }
 })
 
 describe.skipIf(!isInstalled("redis-server"))("on SIGTERM, the page's server", () => {
@@ -86,5 +88,14 @@ describe.skipIf(!isInstalled("redis-server"))("on SIGTERM, the page's server", (
       const { response, shutDown } = yield* startDownload(rows, 3_600_000)
       const [body] = yield* Effect.all([Effect.promise(() => text(response)), shutDown], { concurrency: 2 })
       assert.strictEqual(body, "first, last")
+    }))
+
+  it.live("ends a kept-alive connection, which would otherwise bring new requests until the cut-off", () =>
+    Effect.gen(function*() {
+      const rows = `yield "first"; while (server.listening) await setTimeout(10)`
+      const { response, send, shutDown } = yield* startDownload(rows, 3_600_000, true)
+      const next = Effect.promise(() => text(response).then(send).then((second) => second.resume().headers.connection))
+      const [header] = yield* Effect.all([next, shutDown], { concurrency: 2 })
+      assert.strictEqual(header, "close")
     }))
 })
