@@ -7,7 +7,6 @@ import * as Duration from "effect/Duration"
 import { NodeInspectSymbol } from "effect/Inspectable"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import { sharedReference } from "./internal/contract/copies.ts"
 import { inWords, isReading, Part, shared, sumsOf } from "./internal/contract/parts.ts"
 
 /**
@@ -64,15 +63,6 @@ export const Holder = Schema.Struct({
  * @category models
  */
 export type Holder = typeof Holder.Type
-
-/**
- * The pid to record as a lock's holder instead of this process's pid. The file backend frees a lock when the recorded
- * process dies. `effect-lock run` sets this to its watchdog process, so that the lock is not freed while the user's
- * command runs.
- *
- * @internal
- */
-export const HolderProcess = sharedReference("effect-lock/HolderProcess", () => undefined)
 
 /**
  * One line about a holder, for error messages and listings: who, since when, and for how much longer.

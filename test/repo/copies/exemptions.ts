@@ -11,7 +11,6 @@ export const exemptions: Record<string, Record<string, string>> = {
     "effect-lock-effect3/Job": "cron"
   },
   "They are keys of the context, which Effect finds by their names.": {
-    "effect-lock/Holder": "HolderProcess",
     "effect-lock-effect3/index": "LockBackend"
   },
   "They read a lease only through Fence.of, and refuse a token only through Fence.reject.": {

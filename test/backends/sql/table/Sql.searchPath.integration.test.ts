@@ -110,7 +110,7 @@ describeDatabase("a second lock table in PostgreSQL", hasPostgres, () => {
       }))
   }
 
-  const withSchema = (table: string) => ({
+  const withSchema = (table: string): typeof migrations => ({
     "SqlLock.migrate": Sql.migrate({ table, createSchema: true }),
     "migrate: true": lockWith({ table, migrate: true, createSchema: true })
   })
