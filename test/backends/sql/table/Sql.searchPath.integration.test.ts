@@ -118,7 +118,8 @@ describeDatabase("a second lock table in PostgreSQL", hasPostgres, () => {
   for (const [name, migration] of Object.entries(withSchema("locks.effect_lock"))) {
     it.live(`${name} warns before it creates a table with a schema beside one in public`, () =>
       Effect.gen(function*() {
-        const { warningsOf } = yield* databaseWith("public")
+        const { execute, warningsOf } = yield* databaseWith("public")
+        yield* execute("REVOKE USAGE ON SCHEMA public FROM PUBLIC")
         assert.deepStrictEqual(advisedBy(yield* warningsOf("web", Effect.flip(migration))), ["public"])
         const [warning = "", ...more] = yield* warningsOf("postgres", migration)
         assert.match(warning, /public\.effect_lock exists, but the option table .* create locks\.effect_lock\./)
