@@ -216,7 +216,7 @@ const caller = (host: ProcessBackend, checker: Checker, index: number, limit: nu
       })
       const countIfInherited = Effect.map(Lock.current(key), (lease) => {
         const callId = Option.isSome(lease) ? LeaseHandle.heldOf(lease.value)?.callId : undefined
-        if (callId?.startsWith(`${name}.`) === false) oracles.counts.inherited++
+        if (callId?.startsWith(`${name}.`) === false) oracles.counts.inherited!++
       })
       const body = Effect.andThen(countIfInherited, Effect.replicateEffect(step, steps, { discard: true }))
       const fiber = yield* Effect.forkChild(as(host, name, callOf(next, body, limit, mix.renews !== false)))
