@@ -747,6 +747,21 @@ describe("an owner id that acquires again while it holds", () => {
       assert.strictEqual((yield* renew("a", handle))._tag, "Renewed")
     }))
 
+  it.effect("a repeated attempt is granted although the previous one has put the mtime a millisecond ahead", () =>
+    Effect.gen(function*() {
+      const directory = yield* start
+      let listingsUntilTick = Infinity
+      const fs = intercepted((method) =>
+        method === "readDirectory" && --listingsUntilTick === 0 ? TestClock.adjust(1) : undefined
+      )
+      const { tryAcquire } = yield* open(directory, { fs })
+      const token = tokenOf(yield* tryAcquire("a"))
+      granted(yield* tryAcquire("a"))
+      listingsUntilTick = 2
+      assert.strictEqual(tokenOf(yield* tryAcquire("a")), token)
+      assert.strictEqual(holderOf(yield* tryAcquire("b")), "a")
+    }))
+
   it.effect("a repeated attempt is refused after the clock was set back, and the holder keeps its lease", () =>
     Effect.gen(function*() {
       const directory = yield* start
