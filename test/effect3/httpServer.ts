@@ -227,7 +227,7 @@ import { HttpApi, HttpApiBuilder, HttpApiEndpoint, HttpApiGroup, HttpServer } fr
 import { Console, Effect, Layer, Schedule, Schema, Stream } from "effect"
 import { Permits } from "effect-lock-effect3"
 import { download, stopWhen } from "./download.js"
-import { reply } from "./reply.js"
+import { answer } from "./reply.js"
 
 process.stdin.on("end", () => process.exit()).resume().unref()
 
@@ -243,7 +243,7 @@ let latest
 const replyAfter = (badChecks) => (body, id) => {
   latest = id
   const isLatest = Effect.suspend(() => badChecks.shift() ?? Effect.sync(() => (console.log("checked " + id), id === latest)))
-  return reply("chat", isLatest, body)
+  return answer("chat", isLatest, body)
 }
 const handlers = {
   download,
