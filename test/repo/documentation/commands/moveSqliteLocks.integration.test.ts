@@ -1,4 +1,4 @@
-/** The command that moves locks out of an application's SQLite file, as the page and the log give it. */
+/** The command that moves locks out of an application's SQLite file, as the pages and the log give it. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Schedule } from "effect"
 import { Job } from "effect-lock"
@@ -28,9 +28,15 @@ const yearly = Schedule.cron(`0 0 1 ${(new Date().getUTCMonth() + 6) % 12 + 1} *
 
 const pagesCommand = () => Effect.succeed(blockWith("docs/backends/sql.md", "sqlite3 app.db"))
 
+const upgradeSteps = Effect.fnUntraced(function*(folder: string) {
+  assert.strictEqual(yield* shell(folder)(blockWith("docs/upgrading.md", "integrity_check")), "ok\n")
+  return blockWith("docs/upgrading.md", ".dump")
+})
+
 describe.skipIf(lacksAny("sqlite3"))("moving the locks to a SQLite file of their own", () => {
   const cases = [
     ["the page", pagesCommand, "app.db", "effect_lock"],
+    ["the upgrade notes", upgradeSteps, "app.db", "effect_lock"],
     ["the log", loggedCommand, "app.db", "main.job_locks"],
     ["the log", loggedCommand, "-Ann's app.db", "my \"locks\" $€"],
     ["the log", loggedCommand, "locks.db", "effect_lock"]
