@@ -8,12 +8,15 @@ import * as Effect from "effect/Effect"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { logWarning } from "../../../internal/contract/log.ts"
 
+/** What a table stores. Locks and fences each have their own option `table`. */
+export type TableUse = "locks" | "fences"
+
 /** Warns of each table that the quoted `table` shadows. Logs nothing if the check fails. */
-export const warnOfShadowedTables = (sql: SqlClient, table: string): Effect.Effect<void> =>
+export const warnOfShadowedTables = (sql: SqlClient, table: string, use: TableUse): Effect.Effect<void> =>
   sql.unsafe<Shadowing>(shadowings, [table]).unprepared.pipe(
     // The savepoint keeps a failure from aborting the caller's transaction.
     sql.withTransaction,
-    Effect.flatMap(Effect.forEach((shadowing) => logWarning(warningOf(shadowing)))),
+    Effect.flatMap(Effect.forEach((shadowing) => logWarning(warningOf(shadowing, use)))),
     Effect.ignore
   )
 
@@ -28,10 +31,11 @@ interface Shadowing {
   readonly oldest: string
 }
 
-const warningOf = ({ oldest, own, shadowed }: Shadowing): string =>
+const warningOf = ({ oldest, own, shadowed }: Shadowing, use: TableUse): string =>
   `${own} shadows ${shadowed} on the search path, and processes that use different tables do not exclude each other. `
   + `Unless you want both tables, stop the processes that use ${own === oldest ? shadowed : own}, drop it, and set `
-  + `table: ${JSON.stringify(oldest)} (?table= in a URL) everywhere, including for migrate`
+  + `table: ${JSON.stringify(oldest)} `
+  + `${use === "locks" ? "(?table= in a URL) everywhere" : "in every fence's options"}, including for migrate`
 
 const shadowings = `WITH namesakes AS (
   SELECT c.oid, format('%s.%s', n.nspname, c.relname) AS name,

@@ -181,7 +181,11 @@ describeDatabase("a second lock table in PostgreSQL", hasPostgres, () => {
     Effect.gen(function*() {
       const { warningsOf } = yield* databaseWith()
       assert.isEmpty(yield* warningsOf("postgres", SqlFence.migrate()))
-      assert.deepStrictEqual(advisedBy(yield* warningsOf("web", SqlFence.migrate())), ["public"])
+      const warnings = yield* warningsOf("web", SqlFence.migrate())
+      assert.deepStrictEqual(advisedBy(warnings), ["public"])
+      // A URL's `table` names the lock table, so it can't be the advice for a fence.
+      assert.include(warnings.join(), `table: "public.effect_lock_fence" in every fence's options`)
+      assert.notInclude(warnings.join(), "?table=")
     }))
 
   it.live("a process that finds no table is led to the oldest one", () =>
