@@ -64,4 +64,15 @@ describe.skipIf(lacksAny("sqlite3"))("moving the locks to a SQLite file of their
         assert.strictEqual(yield* codeIn(target, "resume", "report"), 0)
       }))
   }
+
+  it.live("after the last upgrade step, a command with the old path fails", () =>
+    Effect.gen(function*() {
+      const folder = yield* temporaryFolder
+      const codeOf = (command: string) =>
+        Effect.map(run([command, "--url", `sqlite://${folder}/app.db`]), ({ code }) => code)
+      assert.strictEqual(yield* codeOf("migrate"), 0)
+      assert.strictEqual(yield* codeOf("list"), 0)
+      yield* shell(folder)(blockWith("docs/upgrading.md", "DROP TABLE effect_lock"))
+      assert.strictEqual(yield* codeOf("list"), 78)
+    }))
 })

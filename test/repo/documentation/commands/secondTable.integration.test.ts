@@ -3,10 +3,11 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Option } from "effect"
 import { Lock, withLock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
+import { program } from "../../../support/commandLine.ts"
 import { logged } from "../../../support/logged.ts"
 import { postgresProgram, postgresServer } from "../../../support/servers/PostgresServer.ts"
 import { canLock, connect, leaveStuck } from "./locks.ts"
-import { blockWith, inlineCode, lacksAny, psql, psqlProgram } from "./terminal.ts"
+import { blockWith, inlineCode, lacksAny, psql, psqlProgram, quoted, shell } from "./terminal.ts"
 
 const page = "docs/upgrading.md"
 
@@ -32,12 +33,16 @@ it.live.skipIf(lacksAny(postgresProgram, psqlProgram))(
       assert.isTrue(yield* Effect.scoped(Effect.flatMap(connect(urlOf("billing")), (backend) => canLock(backend))))
 
       yield* psql(port)(blockWith(page, "GRANT"))
-      yield* psql(port)(blockWith(page, "DROP TABLE"))
+      yield* psql(port)(blockWith(page, "DROP TABLE billing"))
       const shared = urlOf("billing", inlineCode(page, "?table=public").replace("?", "&"))
 
       const after = yield* logged(tokenAt(shared))
       assert.deepStrictEqual(after.lines, [])
       assert.isTrue((yield* Effect.fromResult(after.result)) > (yield* Effect.fromResult(before.result)))
       assert.isFalse(yield* canLock(yield* connect(shared)))
+
+      const terminal = shell(undefined, { EFFECT_LOCK_URL: `${shared}&namespace=billing` })
+      yield* terminal(`effect-lock() { ${quoted(...program)} "$@"; }\n${blockWith(page, "--owner OWNER")}`)
+      for (const key of ["KEY", "JOB"]) assert.isFalse(yield* canLock(yield* connect(shared), key), key)
     })
 )
