@@ -35,7 +35,8 @@ const warningOf = ({ oldest, own, shadowed }: Shadowing, use: TableUse): string 
   `${own} shadows ${shadowed} on the search path, and processes that use different tables do not exclude each other. `
   + `Unless you want both tables, stop the processes that use ${own === oldest ? shadowed : own}, drop it, and set `
   + `table: ${JSON.stringify(oldest)} `
-  + `${use === "locks" ? "(?table= in a URL) everywhere" : "in every fence's options"}, including for migrate`
+  + `${use === "locks" ? "(?table= in a URL) everywhere" : "in every fence's options"}, including for migrate. `
+  + "Each role needs SELECT, INSERT and UPDATE on that table, and only its owner should run migrate"
 
 const shadowings = `WITH namesakes AS (
   SELECT c.oid, format('%s.%s', n.nspname, c.relname) AS name,

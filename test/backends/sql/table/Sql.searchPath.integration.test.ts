@@ -1,8 +1,9 @@
 /** The warnings about a second lock table on PostgreSQL. Each role has a schema of its own name, first on its path. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { Lock } from "effect-lock"
+import { Fence, Lock, withLock } from "effect-lock"
 import * as SqlFence from "effect-lock/fences/Sql"
+import * as MemoryLock from "effect-lock/layers/Memory"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { on, postgresClient } from "../../../support/backends/sqlClients.ts"
@@ -179,13 +180,24 @@ describeDatabase("a second lock table in PostgreSQL", hasPostgres, () => {
 
   it.live("a fence's migration warns if its table shadows another on the search path", () =>
     Effect.gen(function*() {
-      const { warningsOf } = yield* databaseWith()
+      const { execute, warningsOf } = yield* databaseWith()
       assert.isEmpty(yield* warningsOf("postgres", SqlFence.migrate()))
       const warnings = yield* warningsOf("web", SqlFence.migrate())
       assert.deepStrictEqual(advisedBy(warnings), ["public"])
       // A URL's `table` names the lock table, so it can't be the advice for a fence.
       assert.include(warnings.join(), `table: "public.effect_lock_fence" in every fence's options`)
       assert.notInclude(warnings.join(), "?table=")
+
+      const privileges = /needs (.*) on that table/.exec(warnings.join())![1]!.replace(" and", ",")
+      const options = { table: "public.effect_lock_fence" }
+      yield* execute("DROP TABLE web.effect_lock_fence")
+      yield* execute(`GRANT ${privileges} ON ${options.table} TO web`)
+      assert.isEmpty(yield* warningsOf("postgres", SqlFence.migrate(options)))
+      const fenced = Lock.scoped(Effect.gen(function*() {
+        const fence = yield* Fence.claim(yield* withLock("ledger"))
+        yield* fence.guard(Effect.void)
+      }))
+      yield* warningsOf("web", Effect.provide(fenced, [SqlFence.layer(options), MemoryLock.layer()]))
     }))
 
   it.live("a process that finds no table is led to the oldest one", () =>
