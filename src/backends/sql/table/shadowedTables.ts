@@ -8,7 +8,7 @@ import * as Effect from "effect/Effect"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { logWarning } from "../../../internal/contract/log.ts"
 
-/** What a table stores. Locks and fences each have their own option `table`. */
+/** Whether the table stores locks or fencing tokens. The advice differs, because a URL names only the lock table. */
 export type TableUse = "locks" | "fences"
 
 /** Warns of each table that the quoted `table` shadows. Logs nothing if the check fails. */
