@@ -4,11 +4,12 @@
  * Clients reach it over a real socket (`listen`), or directly through its `HttpClient` (`client`). That client uses the
  * calling fiber's clock, so a test can move the time.
  */
-import { Clock, Deferred, Effect, type Scope } from "effect"
+import { Clock, Effect, type Scope } from "effect"
 import { HttpClient, HttpClientError, HttpClientResponse } from "effect/http"
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http"
 import { bodyOf } from "./bodyOf.ts"
 import { GcsObjects, type Method, methodOf, type Reply, type Request, settings } from "./gcsObjects.ts"
+import { freePort } from "./ServerProcess.ts"
 
 export { type Method, problem, refusal, type Reply, type Request } from "./gcsObjects.ts"
 
@@ -102,18 +103,16 @@ export class GcsServer {
       this.connections++
       socket.on("close", () => this.connections--)
     })
-    const port = yield* Deferred.make<number>()
-    server.listen(0, "127.0.0.1", () => {
-      const address = server.address()
-      Deferred.doneUnsafe(port, Effect.succeed(typeof address === "object" && address !== null ? address.port : 0))
-    })
-    yield* Effect.addFinalizer(() =>
-      Effect.callback<void>((resume) => {
-        server.close(() => resume(Effect.void))
-        server.closeAllConnections()
-      })
+    const port = yield* freePort
+    yield* Effect.acquireRelease(
+      Effect.callback<void>((resume) => void server.listen(port, "127.0.0.1", () => resume(Effect.void))),
+      () =>
+        Effect.callback<void>((resume) => {
+          server.close(() => resume(Effect.void))
+          server.closeAllConnections()
+        })
     )
-    return `http://127.0.0.1:${yield* Deferred.await(port)}`
+    return `http://127.0.0.1:${port}`
   })
 
   #serve(request: Request): Effect.Effect<Reply | "cut" | "silence"> {

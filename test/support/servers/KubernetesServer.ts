@@ -3,6 +3,7 @@ import { Effect, type Scope } from "effect"
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http"
 import { bodyOf } from "./bodyOf.ts"
 import { type ApiOptions, FakeApi } from "./kubernetesApi.ts"
+import { freePort } from "./ServerProcess.ts"
 
 export interface KubernetesServer {
   readonly api: FakeApi
@@ -29,27 +30,20 @@ export const kubeconfigFor = (url: string): string =>
   })
 
 export const kubernetesServer = (options?: ServerOptions): Effect.Effect<KubernetesServer, never, Scope.Scope> =>
-  Effect.acquireRelease(
-    Effect.callback<KubernetesServer & { readonly close: () => void }>((resume) => {
-      const api = new FakeApi(options)
-      const server = createServer((request, response) => void answer(api, request, response, options?.cut))
-      // Node.js closes an idle connection after five seconds, and a stalled client would send its next request over it.
-      server.keepAliveTimeout = 0
-      server.listen(0, "127.0.0.1", () => {
-        const address = server.address()
-        const port = typeof address === "object" && address !== null ? address.port : 0
-        const connections = Effect.callback<number>((resume) => {
-          server.getConnections((_, count) => resume(Effect.succeed(count)))
-        })
-        const close = () => {
-          server.close()
-          server.closeAllConnections()
-        }
-        resume(Effect.succeed({ api, url: `http://127.0.0.1:${port}`, port, connections, close }))
-      })
-    }),
-    ({ close }) => Effect.sync(close)
-  )
+  Effect.gen(function*() {
+    const [api, port] = [new FakeApi(options), yield* freePort]
+    const server = createServer((request, response) => void answer(api, request, response, options?.cut))
+    // Node.js closes an idle connection after five seconds, and a stalled client would send its next request over it.
+    server.keepAliveTimeout = 0
+    yield* Effect.acquireRelease(
+      Effect.callback<void>((resume) => void server.listen(port, "127.0.0.1", () => resume(Effect.void))),
+      () => Effect.sync(() => server.close().closeAllConnections())
+    )
+    const connections = Effect.callback<number>((resume) => {
+      server.getConnections((_, count) => resume(Effect.succeed(count)))
+    })
+    return { api, url: `http://127.0.0.1:${port}`, port, connections }
+  })
 
 const answer = async (
   api: FakeApi,

@@ -73,13 +73,26 @@ export const isInstalled = (name: string): boolean => pathOf(name) !== ""
  * before the server does.
  *
  * No other test gets the port until the scope closes. Otherwise the clients of a killed server could reach that test's.
+ *
+ * This process does not get the port again soon. A worker that serves several tests keeps one backend for each URL, and
+ * that backend would mistake a new server at an old URL for the old server after a restore.
  */
 export const freePort: Effect.Effect<number, never, Scope.Scope> = Effect.gen(function*() {
   while (true) {
     const port = lowestOwnPort + Math.floor(Math.random() * 22_000)
-    if ((yield* reserve(port)) && (yield* isFree(port))) return port
+    if (port === blockedByFetch || recentPorts.has(port)) continue
+    if (!(yield* reserve(port)) || !(yield* isFree(port))) continue
+    recentPorts.add(port)
+    // Forget the oldest port, so that a long stress run does not use up the range.
+    if (recentPorts.size > 10_000) recentPorts.delete(recentPorts.values().next().value!)
+    return port
   }
 })
+
+// The Fetch standard lists this as a bad port, so `fetch` refuses to connect to it.
+const blockedByFetch = 10_080
+
+const recentPorts = new Set<number>()
 
 // Binds the UDP port of the same number. Tests in other processes see that, and it leaves the TCP port to the server.
 const reserve = (port: number): Effect.Effect<boolean, never, Scope.Scope> =>
