@@ -74,8 +74,8 @@ export const isInstalled = (name: string): boolean => pathOf(name) !== ""
  *
  * No other test gets the port until the scope closes. Otherwise the clients of a killed server could reach that test's.
  *
- * This process does not get the port again soon. A worker that serves several tests keeps one backend for each URL, and
- * that backend would mistake a new server at an old URL for the old server after a restore.
+ * A process never gets one of its last 10,000 ports again. `released/worker.ts` caches a backend for each URL across
+ * tests, so a new server on a reused port would look to that backend like the old server, restored from a backup.
  */
 export const freePort: Effect.Effect<number, never, Scope.Scope> = Effect.gen(function*() {
   while (true) {

@@ -8,7 +8,10 @@ import * as Effect from "effect/Effect"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { logWarning } from "../../../internal/contract/log.ts"
 
-/** Whether the table stores locks or fencing tokens. The advice differs, because a URL names only the lock table. */
+/**
+ * Whether the table stores locks or fencing tokens. The warning tells users where to set the table's name: a lock
+ * table can be named in the lock URL, but a fence's table only in the fence's options.
+ */
 export type TableUse = "locks" | "fences"
 
 /** Warns of each table that the quoted `table` shadows. Logs nothing if the check fails. */
