@@ -26,9 +26,8 @@ export const complaintsAboutCrashedJob = Effect.fnUntraced(
     if (holder !== ownerId) return [`${crashedJob}: the refusal names the holder ${holder}`]
     if (!deathIsProvable) return []
     yield* makeHolderDead(version, store)
-    const wanted = (yield* version.send("can", { url })).crashCooldown ? "Held" : "Acquired"
     const { said } = yield* attempt("after")
-    return said === wanted ? [] : [`${crashedJob}: a try after its holder's death is answered with ${said}`]
+    return said === "Held" ? [] : [`${crashedJob}: a try after its holder's death is answered with ${said}`]
   }
 )
 

@@ -27,15 +27,14 @@ export const captureAlsoLocked = ({ send }: Version, { url }: Store, ttl: number
     return { ownerId, handle }
   })
 
-/** Lets a version renew and release that lock. A version without the option must only respect the lock's record. */
+/** Lets a version renew and release that lock. */
 export const complaintsAboutAlsoLocked = (
   { send }: Version,
   store: Store,
   lease: Lease
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.gen(function*() {
-    const { alsoLock } = yield* send("can", { url: store.url })
-    const at = { url: alsoLock ? withAlsoLock(store.url) : store.url, key: alsoLocked }
+    const at = { url: withAlsoLock(store.url), key: alsoLocked }
     const steps = [
       ["another caller's attempt", { verb: "tryAcquire", ownerId: "other 1" }, "Held"],
       ["its holder's renewal", { verb: "renew", ...lease }, "Renewed"],

@@ -20,7 +20,6 @@ export const complaintsAboutGuarded = (
     const at = { url, key }
     const { said } = yield* send("verb", { ...at, verb: "tryAcquire", ownerId: "other" })
     if (said !== "Held") return [`${guarded}: another caller's attempt is answered with ${said}`]
-    if (!(yield* send("can", { url })).assertHeld) return []
     // The earlier holder comes first, because the current holder's guard would write a missing token.
     const earlier = yield* send("guard", { ...at, ownerId, token: String(BigInt(token) - 1n) })
     const current = yield* send("guard", { ...at, ownerId, token })

@@ -27,16 +27,13 @@ export const captureJobStates = ({ send }: Version): Effect.Effect<JobStates> =>
     const second = yield* record(open, 12, hangs)
     const third = yield* record(second, 14, hangs)
     const success = yield* record([], -61)
-    const canPause = (yield* send("can", { url: "memory:" })).pause
-    const paused = canPause ? yield* left([], -1, { finally: "pause" }) : undefined
+    const paused = yield* left([], -1, { finally: "pause" })
     return {
-      ...paused && {
-        paused,
-        resumed: yield* left(paused, 5, { finally: "resume" }),
-        stopping: yield* left([], -1, { ...hangs, finally: "stop without draining" }),
-        stopped: yield* record([], -1, { ...hangs, finally: "stop" }),
-        "stopped after the next tick": yield* record([], -1, { ...hangs, until: 71, finally: "stop" })
-      },
+      paused,
+      resumed: yield* left(paused, 5, { finally: "resume" }),
+      stopping: yield* left([], -1, { ...hangs, finally: "stop without draining" }),
+      stopped: yield* record([], -1, { ...hangs, finally: "stop" }),
+      "stopped after the next tick": yield* record([], -1, { ...hangs, until: 71, finally: "stop" }),
       since,
       "open, after a success": yield* record(success, 10, hangs),
       "failed, after a success": yield* record(success, -1, { work: "fails" }),

@@ -24,7 +24,6 @@ export const complaintsAboutPersistent = Effect.fnUntraced(
     if (!holder?.ownerId.startsWith("persistent-") || holder.metadata["heldFor"] !== owner) {
       return [`${persistent}: inspect returns ${JSON.stringify(holder)}`]
     }
-    if (!(yield* send("can", { url })).persist) return []
     const extended = yield* send("persistent", { ...at, owner, operation: "extend" })
     const released = yield* send("persistent", { ...at, owner, operation: "release" })
     return extended === token && released === "true"

@@ -82,10 +82,10 @@ export const capture = (version: Version, store: Store): Effect.Effect<Records> 
       })
     const expired = yield* take("expired")
     yield* Effect.sleep("15 seconds")
-    const job = can.close && can.rerun ? { job: yield* captureJob(version, url) } : {}
-    const success = can.close && can.lastSuccess ? { success: yield* captureSuccess(version, url) } : {}
-    const paused = can.close && can.pause ? { paused: yield* capturePause(version, url) } : {}
-    const hasClock = can.status && isRecordStore(url)
+    const job = can.close ? { job: yield* captureJob(version, url) } : {}
+    const success = can.close ? { success: yield* captureSuccess(version, url) } : {}
+    const paused = can.close ? { paused: yield* capturePause(version, url) } : {}
+    const hasClock = isRecordStore(url)
     if (hasClock) yield* checkAnAge(version, store)
     if (can.writerTime) yield* captureCrashed(version, store)
     const locks: Record<string, Known> = {
@@ -119,7 +119,7 @@ export const capture = (version: Version, store: Store): Effect.Effect<Records> 
     if (can.turns) locks[withTurn] = yield* captureTurn(version, version, url, long)
     const snapshot = Effect.all([Effect.sync(Date.now), read])
     const [at, stored] = yield* can.turns ? whileReserved(version, url, snapshot) : snapshot
-    const waiters = can.parts && can.status ? { waiters: yield* captureWaiters(version, store) } : {}
+    const waiters = can.parts ? { waiters: yield* captureWaiters(version, store) } : {}
     return {
       at,
       locks,
@@ -171,9 +171,8 @@ export const captureNotes = (version: Version): Effect.Effect<Notes> =>
     const due = Date.UTC(2027, 0, 1, 2)
     const [ownerId] = yield* send("tick", { due })
     const marks = { ...done.left, ...failed.left }
-    const can = yield* send("can", { url: "memory:" })
-    const states = can.rerun ? { jobStates: yield* captureJobStates(version), hasLastSuccess: can.lastSuccess } : {}
-    return { beside, header, refusal, marks, job: { due, ownerId: ownerId! }, ...states }
+    const jobStates = yield* captureJobStates(version)
+    return { beside, header, refusal, marks, job: { due, ownerId: ownerId! }, jobStates, hasLastSuccess: true }
   })
 
 /** Lets a version read the texts of another, and returns what went wrong. */
@@ -215,10 +214,9 @@ export const complaintsAboutNotes = (
     const complaints = [...outcomes, ...ticks].flatMap(([wanted, seen, what]) =>
       seen === wanted ? [] : [`${what} is answered with ${seen}, and not with ${wanted}`]
     )
-    const can = yield* send("can", { url: "memory:" })
-    if (jobStates === undefined || !can.rerun) return complaints
-    if (hasLastSuccess && can.lastSuccess) complaints.push(...yield* complaintsAboutSuccesses(version, jobStates))
-    if ("paused" in jobStates && can.pause) {
+    if (jobStates === undefined) return complaints
+    if (hasLastSuccess) complaints.push(...yield* complaintsAboutSuccesses(version, jobStates))
+    if ("paused" in jobStates) {
       complaints.push(...yield* complaintsAboutHealth(version, jobStates))
       complaints.push(...yield* complaintsAboutOperators(version, jobStates))
     }
@@ -235,10 +233,7 @@ const prolonged = (stored: Stored): Stored =>
       : moved([JSON.parse(text.replace(/(?<="PX",")\d{1,4}(?=")/, String(long)))], long / 1000)[0]
   })
 
-/**
- * Lets a version use the locks that another has left, and returns what went wrong. A form that is newer than the version
- * must only not disturb it.
- */
+/** Lets a version use the locks that another has left, and returns what went wrong. */
 export const complaintsAbout = (
   version: Version,
   store: Store,
@@ -347,14 +342,14 @@ export const complaintsAbout = (
       ...Object.entries(can.parts ? parts : {}).map(([state, all]) =>
         [state, checkParts(version, url, state, all, check, refresh(state))] as const
       ),
-      ...Object.entries(can.status ? waiters : {}).map(([state, waiting]) =>
+      ...Object.entries(waiters).map(([state, waiting]) =>
         [state, Effect.scoped(checkWaiter(version, store, state as State, waiting, check))] as const
       ),
-      ...job !== undefined && can.rerun ? [["job", noted(complaintsAboutJob(version, url, job))] as const] : [],
-      ...paused !== undefined && can.pause
+      ...job !== undefined ? [["job", noted(complaintsAboutJob(version, url, job))] as const] : [],
+      ...paused !== undefined
         ? [["paused job", noted(complaintsAboutPause(version, url, paused))] as const]
         : [],
-      ...success !== undefined && can.lastSuccess
+      ...success !== undefined
         ? [["last success", noted(complaintsAboutSuccess(version, url, success))] as const]
         : []
     ]
@@ -366,6 +361,6 @@ export const complaintsAbout = (
     yield* Effect.forEach(trials, runCheck, { concurrency: "unbounded", discard: true })
     if (hasWriterTime) yield* runCheck(["crashed", noted(complaintsAboutCrashed(version, store, stored, at))])
     // Alone, because the other trials may write this record too.
-    if (hasClock && can.status) yield* runCheck(["clock", noted(complaintsAboutClock(version, store))])
+    if (hasClock) yield* runCheck(["clock", noted(complaintsAboutClock(version, store))])
     return complaints
   })

@@ -45,10 +45,7 @@ export const checkWaiter = (
   report: (isTrue: boolean, complaint: string) => void
 ): Effect.Effect<void, never, Scope.Scope> =>
   Effect.gen(function*() {
-    if (state === "unqueued") {
-      if (!(yield* version.send("can", { url: store.url })).reserveUnqueued) return
-      yield* addPollingUser(store)
-    }
+    if (state === "unqueued") yield* addPollingUser(store)
     const { holder, other, url, verb, waiter, waits } = callersOf(version, store, state, key)
     const check = (isTrue: boolean, complaint: string) => report(isTrue, `${state}: ${complaint}`)
     const status = version.send("status", { url, key })

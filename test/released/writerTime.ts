@@ -19,7 +19,6 @@ export const complaintsAboutCrashed = (
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.gen(function*() {
     yield* write(moved(stored.filter((item) => JSON.stringify(item).includes(key)), secondsSince(at) - day))
-    const wanted = (yield* send("can", { url })).writerTime ? "Acquired" : "Held"
     const { said } = yield* send("verb", { url, key, verb: "tryAcquire", ownerId: "after the crash" })
-    return said === wanted ? [] : [`crashed: the first try a day later is answered with ${said}`]
+    return said === "Acquired" ? [] : [`crashed: the first try a day later is answered with ${said}`]
   })

@@ -8,8 +8,7 @@ import { released } from "./versions.ts"
 
 const file = "rights.json"
 
-// Checkouts up to 0.7 have the heading "Rights".
-const json = /(?<=\n## (?:Permissions|Rights)\n[^#]*```json\n)[^`]*/
+const json = /(?<=\n## Permissions\n[^#]*```json\n)[^`]*/
 
 const rules = {
   redis: { layer: "Redis", rule: /^ACL SETUSER .*$/m },

@@ -160,7 +160,7 @@ export const answeringJobs = async (
             ownerId.startsWith("closed:") ? [{ key, ownerId: ownerId.slice(7), metadata }] : []
           )
         )
-        const success = Job.status === undefined ? Option.none() : (yield* Job.status(key)).lastSuccess
+        const success = (yield* Job.status(key)).lastSuccess
         const lastSuccess = Option.getOrUndefined(Option.map(success, (at) => (at.epochMilliseconds - zero) / minute))
         return { runs: [...runs], left, lastSuccess, listed, answer }
       }))

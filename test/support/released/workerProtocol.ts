@@ -148,27 +148,23 @@ export interface Answers {
   readonly inspect: ReadonlyArray<Holder>
   readonly status: { readonly waiters: ReadonlyArray<Waiter>; readonly reservations: ReadonlyArray<Waiter> }
   readonly list: ReadonlyArray<string> | "can't"
-  readonly prune: number | "can't"
+  readonly prune: number
   readonly break: void
   readonly can: {
     readonly close: boolean
     readonly drain: boolean
     readonly refuseLateWrites: boolean
     readonly parts: boolean
-    readonly status: boolean
-    readonly rerun: boolean
     readonly writerTime: boolean
-    readonly lastSuccess: boolean
-    readonly pause: boolean
     readonly alsoLock: boolean
     /** Whether it reserves whole locks on a backend without permits. */
     readonly turns: boolean
     /** Whether a waiter that can't be queued on one Redis server reserves the lock. */
     readonly reserveUnqueued: boolean
-    /** Whether the locks are in a SQL database, and the version has `effect-lock/promises/sql`. */
+    /** Whether the locks are in a SQL database. */
     readonly assertHeld: boolean
     readonly persist: boolean
-    /** Whether the locks are files, and the version keeps a dead holder's lock for the record's `crashCooldown`. */
+    /** Whether the locks are files, which keep a dead holder's lock for the record's `crashCooldown`. */
     readonly crashCooldown: boolean
   }
   readonly verb: {
