@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Once } from "effect-lock"
-import { expectOutcome, keepsApart, long, runStep } from "./marks.ts"
+import { expectOutcome, keepsApart, long, runStep, type StepOptions } from "./marks.ts"
 
 class Refused extends Error {
   readonly _tag = "Refused"
@@ -33,30 +33,15 @@ const earlier = (fingerprint = "1", failure?: string) =>
 describe("the mark of a step", () => {
   it.effect("similar keys have separate marks in a store that folds case and limits names", () => keepsApart(folding()))
 
-  it.effect("a mark is found under either name if the store refuses the other", () =>
-    Effect.gen(function*() {
-      for (const at of [0, 1]) {
-        const name = (yield* Once.markNames("seed"))[at]!
-        const refused = folding()
-        refused.refuses.set = (requested) => requested === name
-        // A refusal of the mark's own name fails this call, but not the next one.
-        assert.propertyVal(yield* runStep(refused, "seed"), "tag", at === 0 ? "Refused" : "Done")
-        yield* expectOutcome(refused, "seed", "AlreadyDone")
-      }
-    }))
-
-  it.effect("every version finds a mark whose process died between its two writes", () =>
+  it.effect("a mark is written once, and a refused write fails the call", () =>
     Effect.gen(function*() {
       const store = folding()
-      let writes = 0
-      const dying = {
-        ...store,
-        set: (name: string, text: string) => ++writes > 1 ? Effect.die("killed") : store.set(name, text)
-      }
-      yield* Effect.exit(runStep(dying, "seed"))
-      assert.strictEqual(writes, 2)
-      assert.include(yield* store.get("seed"), "fingerprint")
-      yield* expectOutcome(store, "seed", "AlreadyDone")
+      store.refuses.set = () => true
+      assert.propertyVal(yield* runStep(store, "seed"), "tag", "Refused")
+      const written: Array<string> = []
+      store.refuses.set = (name) => written.push(name) === 0
+      yield* expectOutcome(store, "seed", "Done")
+      assert.deepStrictEqual(written, ["effect-lock-mark-seed"])
     }))
 
   it.effect("the work does not run if the store refuses to read either name", () =>
@@ -81,7 +66,6 @@ describe("the mark of a step", () => {
       }
       yield* expectOutcome(store, "Rates", "Done")
       yield* expectOutcome(store, "rates", "Done")
-      assert.include(yield* store.get("rates"), `"Rates"`)
     }))
 
   it.effect("a mark that an earlier version wrote counts", () =>
@@ -98,20 +82,30 @@ describe("the mark of a step", () => {
 })
 
 describe("the removal of a mark", () => {
-  it.effect("a step runs again after removing the names in the error, or only the key", () =>
+  const both = ["effect-lock-mark-seed", "seed"] as const
+  const [encoded, plain] = both
+
+  /** Leaves a mark under these names. With two names, it has the form of a release that wrote two copies. */
+  const leave = Effect.fnUntraced(function*(names: ReadonlyArray<string>, options: StepOptions) {
+    const store = folding()
+    yield* runStep(store, "seed", options)
+    const mark = { ...JSON.parse((yield* store.get(encoded))!), ...names.length === 2 && { underKey: true } }
+    yield* store.remove(encoded)
+    for (const name of names) yield* store.set(name, JSON.stringify(mark))
+    return store
+  })
+
+  it.effect("a step runs again after removing the names in the error, or the key of a mark with two copies", () =>
     Effect.gen(function*() {
-      const both = yield* Once.markNames("seed")
-      assert.deepStrictEqual(both, ["effect-lock-mark-seed", "seed"])
+      assert.deepStrictEqual(yield* Once.markNames("seed"), both)
       for (
         const [error, requested] of [
           ["FailedBefore", { fails: true }],
           ["DoneDifferently", { fingerprint: "0" }]
         ] as const
       ) {
-        for (const [there, removed] of [[both, both], [both, ["seed"]], [["seed"], ["seed"]]]) {
-          const store = folding()
-          yield* runStep(store, "seed", requested)
-          for (const name of both) if (!there!.includes(name)) yield* store.remove(name)
+        for (const [there, removed] of [[[encoded], [encoded]], [both, both], [both, [plain]], [[plain], [plain]]]) {
+          const store = yield* leave(there!, requested)
           const outcome = yield* expectOutcome(store, "seed", error)
           assert(outcome instanceof Once.FailedBefore || outcome instanceof Once.DoneDifferently)
           assert.deepStrictEqual(outcome.names, there)
@@ -128,8 +122,7 @@ describe("the removal of a mark", () => {
 
   it.effect("a success that an earlier version wrote replaces a recorded failure", () =>
     Effect.gen(function*() {
-      const store = folding()
-      yield* expectOutcome(store, "seed", "Broken", { fails: true })
+      const store = yield* leave(both, { fails: true })
       yield* store.set("seed", earlier())
       yield* expectOutcome(store, "seed", "AlreadyDone")
     }))

@@ -4,7 +4,7 @@ import { Effect } from "effect"
 import { Once } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 
-interface StepOptions {
+export interface StepOptions {
   readonly fingerprint?: string
   readonly fails?: boolean
   readonly meanwhile?: Effect.Effect<unknown, unknown>

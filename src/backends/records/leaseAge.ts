@@ -177,12 +177,12 @@ const hasUnconfirmedExpiry = (backend: BackendState, name: string, snapshot: Rec
   })
 
 // Returns how much of the lease's ttl had elapsed when the record was written. For permits and read locks,
-// `record.idle` is added, because older versions of this library update only that field.
+// `record.idle` is added, because a stored record may have that time only there.
 const idleOf = ({ record }: StoredRecord, lease: LeaseTiming): number =>
   lease.idle + (lease === record ? 0 : record.idle)
 
 // Returns when the holder last wrote, by the store's clock. The saved time in `stamped` is used only if the holder has
-// not renewed since: older versions of this library renew without clearing it. It is capped at `writtenAt`, in case the
+// not renewed since: a stored record may have a stale one. It is capped at `writtenAt`, in case the
 // clock was set back.
 const lastHolderWriteAt = (stored: StoredRecord, lease: LeaseTiming, writtenAt: number): number =>
   lease.stamped?.mark === lease.mark ? Math.min(lease.stamped.at, writtenAt) : writtenAt - idleOf(stored, lease)

@@ -136,7 +136,7 @@ const liveParts = (
     // Also drop a waiter's reservation if it is old by the wall clock. Otherwise, on a store that does not report a
     // record's age, a crashed waiter could block short-lived processes for ever.
     if (part.state === "wanted" && before.wall - part.since > maxReservationAge) return []
-    // To break a lock, older versions of this library set `draining` only on the record. Apply it to every holder.
+    // A stored record may have `draining` only as its own state. That applies to every holder.
     const state = record.state === "draining" && part.state === "held" ? "draining" : part.state
     return [{ part: { ...withSilence(snapshot, part, silence.certain), state }, silence }]
   })

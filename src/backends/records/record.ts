@@ -207,8 +207,8 @@ export const renewedEntry = (part: Entry, ttl: Duration.Duration): Entry => ({
 })
 
 /**
- * Returns the record with its permits, read locks and reservation replaced by `parts`. To versions of this library
- * without permits and read locks, the result looks like an exclusive lock that lasts until the last holder expires.
+ * Returns the record with its permits, read locks and reservation replaced by `parts`. Apart from `parts`, the
+ * result looks like an exclusive lock that lasts until the last holder expires.
  */
 export const withParts = (last: LockRecord, parts: ReadonlyArray<Entry>, now: number): LockRecord => {
   const holding = parts.filter(isHolding)

@@ -3,7 +3,7 @@
  *
  * A starving waiter (`reservationRule.ts`) adds itself to the holder's record, once per holder. The entry blocks
  * nobody, so it needs no renewal. When the holder releases, or the cooldown ends, the lock is reserved for that waiter.
- * Takeovers, breaks and older versions ignore the entry, and a caller that tries only once ignores the reservation.
+ * Takeovers and breaks ignore the entry, and a caller that tries only once ignores the reservation.
  *
  * To add itself, the waiter needs one read and one write between two writes of the holder. So a process that holds the
  * lock for less than a round trip each time, or is much nearer to the store, can still starve the waiter.

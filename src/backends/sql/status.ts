@@ -44,7 +44,7 @@ export const statusOf = (snapshot: StatusSnapshot, queuesWaiters: boolean): Stat
 
 const idOf = (owner: string): string => decode(owner) ?? owner
 
-// Returns the waiters whose queue entries have not expired. Entries from earlier library versions have no expiry time.
+// Returns the waiters whose queue entries have not expired. Entries of only an owner have no expiry time.
 // They count as alive while the lock is held, and for `turnDuration` after its release.
 const liveWaiters = ({ queue, lockRow }: StatusSnapshot, now: number): ReadonlyArray<Waiter> =>
   queue === undefined ? [] : parseQueue(queue.text)

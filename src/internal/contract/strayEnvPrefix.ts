@@ -3,8 +3,8 @@
  * `node --env-file` keeps a file's byte order mark in the first name. The program would then fall back to a default,
  * and not share its locks with correctly configured processes.
  *
- * Such a variable causes an error, and its value is never used. Using it would be unsafe: older versions of this
- * library ignore the variable, so old and new processes would use different locks.
+ * Such a variable causes an error, and its value is never used. Using it would be unsafe: the application's own
+ * code doesn't see the variable, so the two could use different locks.
  */
 import * as Config from "effect/Config"
 import * as ConfigProvider from "effect/ConfigProvider"

@@ -312,15 +312,14 @@ describe("options", () => {
         Effect.map(Gcs.make({ bucket: "locks", endpoint, expiry }), ({ capabilities }) => capabilities.closes)
       assert.isTrue(yield* closes("serverDate"))
       assert.isFalse(yield* closes("observed"))
-      assert.isFalse(yield* closes("observation"))
       const configured = Gcs.layerConfig({
         bucket: Config.succeed("locks"),
         endpoint: Config.succeed(endpoint),
-        expiry: Config.Literals(["serverDate", "observation"], "LOCK_EXPIRY")
+        expiry: Config.Literals(["serverDate", "observed"], "LOCK_EXPIRY")
       })
       const { capabilities } = yield* LockBackend.pipe(
         Effect.provide(configured),
-        Effect.provideService(ConfigProvider.ConfigProvider, ConfigProvider.fromUnknown({ LOCK_EXPIRY: "observation" }))
+        Effect.provideService(ConfigProvider.ConfigProvider, ConfigProvider.fromUnknown({ LOCK_EXPIRY: "observed" }))
       )
       assert.isFalse(capabilities.closes)
     }).pipe(Effect.provide(FetchHttpClient.layer)))

@@ -10,14 +10,14 @@
  * with `d` and the time. A later script removes it after another `maxUnconfirmedMillis`. A jump of the clock or a stall
  * of the server makes all waiters look silent at once, and the second step gives the live ones time to confirm.
  *
- * Older library versions send no confirmations. So an entry expires only if the id of its waiter's wake-up channel ends
- * with `heartbeatSuffix`, which those versions don't add.
+ * An entry expires only if the id of its waiter's wake-up channel ends with `heartbeatSuffix`. A stored queue may have
+ * entries without it, whose waiters never confirm.
  */
 import { type RedisScript, scriptWithUndeclaredKeys } from "../connection/client.ts"
 import { extendCounter, lockKeys, maxSkipped } from "./lockScripts.ts"
 import { Flag, QueueEntryState } from "./protocol.ts"
 
-/** Appended to a wake-up channel's id to show that its waiters send heartbeats. Older library versions send none. */
+/** Appended to a wake-up channel's id to show that its waiters send heartbeats. */
 export const heartbeatSuffix = "+"
 
 /** How often a waiter sends the heartbeat that keeps its queue entry alive, in milliseconds. */

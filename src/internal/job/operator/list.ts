@@ -133,7 +133,7 @@ class JobReader {
 
   /**
    * Returns a read for each job that has a record. A listing of all locks can be long, so it is made only if it saves
-   * many reads, or if the records don't name all jobs. A record of a version up to 0.6 lacks its job's key, and a record
+   * many reads, or if the records don't name all jobs. A stored record may lack its job's key, and a record
    * that is just being replaced is not listed at all.
    */
   get findAll(): Operation<ReadonlyArray<Operation<ListedJob>>> {
