@@ -13,7 +13,6 @@ import * as StatusScript from "./lua/statusScript.ts"
 import { holdersOf, inspectRecord, type RedisState, withSlotMoveFallback } from "./operations.ts"
 import { metadataOf } from "./record.ts"
 import { integerOf } from "./scriptReply.ts"
-import { noChannels } from "./waiting/queuePermission.ts"
 
 /**
  * Reads a lock's holders and waiters in one request. During a Cluster slot migration, only the lock's main key can be
@@ -37,10 +36,10 @@ const read = (
   { budget, key, ownerId = "" }: StatusRequest
 ): Effect.Effect<StatusReply, BackendReason> =>
   Effect.gen(function*() {
-    const { client, inbox, names, queues } = state
+    const { client, inbox, names } = state
     const { queue, record } = names.keysOf(key)
-    // Skip the queue if this Redis user may not use queues: all waiters of that user poll, in every process.
-    const channels = inbox === undefined || queues.isRefused ? noChannels : names.channels
+    // A Cluster has no queues. An empty prefix of channels makes the script skip the queue.
+    const channels = inbox === undefined ? "" : names.channels
     const [keys, args] = [[record, queue, reservationOf(record)], [channels, escapeOwner(ownerId)]]
     const request = { script: StatusScript.status, keys, args }
     const answer = yield* performWithRetry(state, budget, (call) => call.run(request, Effect.succeed))

@@ -3,11 +3,10 @@ import { Effect, Result, Stream } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
-import type { Acquired } from "../../../src/LockBackend.ts"
 import { failureOf, type Operations } from "../../support/backends/operations.ts"
 import { isInstalled, start, visitor as visitorOf } from "../../support/backends/redisLocks.ts"
 import { logged } from "../../support/logged.ts"
-import { inTime, until } from "../../support/until.ts"
+import { inTime } from "../../support/until.ts"
 
 const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/redis.md"), "utf8")
 // The rule as it stands in the documentation.
@@ -100,7 +99,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
       yield* allOfParts(yield* sharing, yield* sharing)
     }))
 
-  it.live("an earlier version's rule refuses parts without leaving keys, and still allows plain locks and breaks", () =>
+  it.live("a rule without the queue's commands refuses parts without leaving keys, and still allows plain locks and breaks", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* prepare(rule.filter((word) => !ofQueues.includes(word)))
       const locks = yield* open()
@@ -121,10 +120,9 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
       yield* whole.acquire("b", { part })
       yield* whole.queue("c", { part })
       // The script frees the part, and is then refused the count of subscribers.
-      yield* locks.release("a", undefined, { part })
+      assert.strictEqual((yield* failureOf(locks.release("a", undefined, { part }))).reason._tag, "Unauthorized")
       assert.include(String(yield* visitor.call("GET", "lock:app:{k}")), `"1 of 2"`)
       yield* whole.acquire("c", { part, willWait: true })
-      yield* locks.queue("d", { part })
     }))
 
   for (const denial of ["resetchannels", "-publish", "-zrange", "-pubsub"]) {
@@ -210,85 +208,20 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
       assert.match(lines.join("\n"), /could not release lock "k".*may not run ZPOPMIN\. .* ACL rule/)
     }))
 
-  // Only queues need these permissions. A rule may also lack just the last one.
-  for (const lacking of [ofQueues, ofQueues.slice(-1)]) {
-    it.live(`without ${lacking.join(" ")}, waiters poll beside users that have it, and the grant reports why`, () =>
-      Effect.gen(function*() {
-        const { open, visitor } = yield* prepare(rule.filter((word) => !lacking.includes(word)))
-        yield* visitor.call("ACL", "SETUSER", "whole", "reset", ">secret", ...rule)
-        const record = "lock:app:{k}"
-        const [whole, next] = [yield* open("app", "whole"), yield* open("app", "whole")]
-        const assertReportsPolling = ({ degraded = "" }: Acquired) =>
-          assert.match(degraded, /fall back to polling.*Add \+zcard \+zrange \+pubsub\|numsub/)
-
-        const waiter = yield* open()
-        const { handle } = yield* whole.acquire("a")
-        yield* waiter.queue("b")
-        yield* waiter.queue("b")
-        yield* whole.release("a", handle)
-        const second = yield* waiter.acquire("b", { willWait: true })
-        assertReportsPolling(second)
-        assert.strictEqual((yield* waiter.renew("b", second.handle))._tag, "Renewed")
-        assert.strictEqual(yield* waiter.holder, "b")
-        assert.lengthOf(yield* Stream.runCollect(waiter.backend.list!("")), 1)
-
-        const free: Readonly<Record<string, (one: Operations, handle: string) => Effect.Effect<string, unknown>>> = {
-          "a release": (one, handle) => one.release("c", handle),
-          "a release of whatever it has": (one) => one.release("c", undefined, { unanswered: true }),
-          "a break": (one) => one.breakLock("c", true)
-        }
-        yield* waiter.release("b", second.handle)
-        for (const [name, by] of Object.entries(free)) {
-          const one = yield* open()
-          for (const time of ["the first time", "again"]) {
-            const { handle } = yield* one.acquire("c")
-            yield* next.queue("d")
-            assert.include(["Released", "Broken"], yield* by(one, handle), `${name}, ${time}`)
-            const { handle: last } = yield* next.acquire("d", { willWait: true })
-            assert.strictEqual(yield* next.release("d", last), "Released", `${name}, ${time}`)
-            yield* visitor.call("DEL", `${record}:d:c`)
-          }
-        }
-
-        // The lock is never reserved for a waiter that may be dead. A layer that knows that it can't check leaves the
-        // queue alone.
-        const passerBy = yield* open()
-        const queueGone = visitor.call("ZADD", `${record}:q`, 1, "gone|20000|dead|{}")
-        const takeAndFree = Effect.gen(function*() {
-          const { handle } = yield* passerBy.acquire("e")
-          assert.strictEqual(yield* passerBy.release("e", handle), "Released")
-          assert.isNull(yield* visitor.call("GET", record))
-        })
-        yield* queueGone
-        yield* takeAndFree
-        yield* queueGone
-        yield* takeAndFree
-        assert.strictEqual(yield* visitor.call("ZCARD", `${record}:q`), 1)
-      }))
-  }
-
-  it.live("without the queue's permissions a poll is one request, and the layer notices new permissions after a reconnect", () =>
+  it.live("without +pubsub|numsub, a waiter fails with Unauthorized, and waits again once it has the permission", () =>
     Effect.gen(function*() {
-      const { open, visitor } = yield* prepare(rule.filter((word) => !ofQueues.includes(word)))
+      const { open, visitor } = yield* prepare(rule.filter((word) => word !== "+pubsub|numsub"))
       const [one, two] = [yield* open(), yield* open()]
       const { handle } = yield* one.acquire("a")
+      const { reason } = yield* failureOf(two.tryAcquire("b", { willWait: true }))
+      assert.strictEqual(reason._tag, "Unauthorized")
+      assert.match(reason.detail, /may not run (\w+ or )*PUBSUB.*ACL rule/)
+      assert.strictEqual(yield* one.holder, "a")
+      yield* visitor.call("ACL", "SETUSER", "locks", "+pubsub|numsub")
       yield* two.queue("b")
-      const before = yield* visitor.scripts
-      for (let poll = 0; poll < 5; poll++) yield* two.queue("b")
-      assert.strictEqual((yield* visitor.scripts) - before, 5)
-      assert.strictEqual(yield* visitor.call("EXISTS", "lock:app:{k}:q"), 0)
-      yield* visitor.call("ACL", "SETUSER", "locks", ...ofQueues)
-      yield* visitor.call("CLIENT", "KILL", "USER", "locks")
-      yield* until(
-        "the waiter is queued",
-        Effect.map(
-          Effect.andThen(Effect.ignore(two.queue("b")), visitor.call("EXISTS", "lock:app:{k}:q")),
-          (count) => count === 1
-        )
-      )
       yield* one.release("a", handle)
       yield* inTime("the waiter is woken", two.awaitTurn("b"))
-      assert.isUndefined((yield* two.acquire("b", { willWait: true })).degraded)
+      yield* two.acquire("b", { willWait: true })
     }))
 
   // Otherwise the missing permission would cause failures at the first contention, long after the program was tested.

@@ -250,18 +250,6 @@ describe.skipIf(!isInstalled("redis-server"))("eviction and full memory", () => 
       const { backend } = locks
       assert.strictEqual(yield* backend.break!({ key: "drained", ownerId: "a", now: false, budget }), "Draining")
     }))
-
-  it.live("a user without the queue's permissions also gets locks from a full server", () =>
-    Effect.gen(function*() {
-      const { open, server, visitor } = yield* start("--maxmemory-policy", "noeviction")
-      yield* visitor.call("ACL", "SETUSER", "old", "on", ">secret", "~*", "&*", "+@all", "-pubsub")
-      const locks = yield* open({ url: `redis://old:secret@127.0.0.1:${server.port}` })
-      yield* locks.acquire("a")
-      // Here the layer learns that it lacks the permissions.
-      yield* locks.queue("b")
-      yield* visitor.call("CONFIG", "SET", "maxmemory", "1")
-      yield* locks.acquire("a", { key: "other" })
-    }))
 })
 
 describe("options", () => {

@@ -16,9 +16,9 @@ describe.skipIf(!isInstalled("redis-server"))("verify", { concurrent: true }, ()
   it.live.each(
     [
       ["resetchannels", "cannot subscribe to their channel"],
-      ["-pubsub", "may not run PUBSUB NUMSUB"]
+      ["-pubsub", "may not run PUBSUB"]
     ] as const
-  )("verify reports a permission without which Redis's waiters poll (%s)", ([rule, cause]) =>
+  )("verify reports a missing permission of Redis's waiters (%s)", ([rule, cause]) =>
     Effect.gen(function*() {
       const { port } = yield* redisServer("--user", "locks", "on", ">secret", "~*", "&*", "+@all", rule)
       const { code, stderr, stdout } = yield* run(["verify", `redis://locks:secret@127.0.0.1:${port}`])

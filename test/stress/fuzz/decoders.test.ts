@@ -22,7 +22,6 @@ import * as redisListing from "../../../src/backends/redis/list.ts"
 import * as redisLocks from "../../../src/backends/redis/operations.ts"
 import * as redisRecord from "../../../src/backends/redis/record.ts"
 import { status as redisStatus } from "../../../src/backends/redis/status.ts"
-import { QueuePermission } from "../../../src/backends/redis/waiting/queuePermission.ts"
 import { Reservations } from "../../../src/backends/redis/waiting/reservations.ts"
 import * as quorumHolder from "../../../src/backends/redlock/holder.ts"
 import * as redlockNode from "../../../src/backends/redlock/redisNode.ts"
@@ -202,7 +201,6 @@ describe("redis: replies to scripts", () => {
     const server = {
       client: given,
       names,
-      queues: new QueuePermission(given),
       clock: Context.get(Context.empty(), Clock.Clock)
     }
     const self = {
@@ -281,7 +279,7 @@ describe("redis and redlock: SCAN", () => {
   const scans = (page: (cursor: string) => unknown): ReadonlyArray<Effect.Effect<number, BackendReason>> => {
     const given = client(([name, cursor]) => name === "SCAN" ? page(cursor!) : [])
     const clock = Context.get(Context.empty(), Clock.Clock)
-    const server = { client: given, names: redisKeys.make("", ""), queues: new QueuePermission(given), clock }
+    const server = { client: given, names: redisKeys.make("", ""), clock }
     return [
       Effect.map(Stream.runCollect(redisListing.list(server, "")), (held) => held.length),
       Effect.map(redlockNode.make(given, "").list("", 10), (held) => held.length)
