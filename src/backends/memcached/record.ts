@@ -5,9 +5,8 @@ import * as DateTime from "effect/DateTime"
 import * as Duration from "effect/Duration"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import { createHash } from "node:crypto"
 import { drainingIf, type Holder } from "../../Holder.ts"
-import { encode } from "../../internal/contract/encodedName.ts"
+import { encode, sha256 } from "../../internal/contract/encodedName.ts"
 
 /**
  * The value of a lock. `grant` is unique, so a delayed write can't pass for a later grant of the same owner id. `since`
@@ -39,19 +38,18 @@ export const maxNameBytes = 250
 export const nameOf = (namespace: string, key: string): string => {
   const name = `effect-lock:${encode(namespace)}:${encode(key)}`
   if (name.length <= maxNameBytes) return name
-  const digest = createHash("sha256").update(JSON.stringify([namespace, key])).digest("hex")
-  return `effect-lock#${digest}`
+  return `effect-lock#${sha256(JSON.stringify([namespace, key]))}`
 }
 
 /** Names the extra item that flags a lock as not renewable (`draining`), or as in its cooldown (`closed`). */
 export const markerNameOf = (name: string, grant: string, kind: "draining" | "closed" = "draining"): string => {
   const marked = kind === "draining" ? `${name} ${grant}` : `${name} ${grant} ${kind}`
-  return `effect-lock!${createHash("sha256").update(marked).digest("hex")}`
+  return `effect-lock!${sha256(marked)}`
 }
 
 /** Names the extra item that reserves a lock for a waiter. */
 export const reservationNameOf = (name: string): string =>
-  `effect-lock!${createHash("sha256").update(`${name} reservation`).digest("hex")}`
+  `effect-lock!${sha256(`${name} reservation`)}`
 
 /** The text of a record. */
 export const encodeRecord = (record: MemcachedRecord): string => JSON.stringify(record)
