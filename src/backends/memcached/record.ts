@@ -48,8 +48,7 @@ export const markerNameOf = (name: string, grant: string, kind: "draining" | "cl
 }
 
 /** Names the extra item that reserves a lock for a waiter. */
-export const reservationNameOf = (name: string): string =>
-  `effect-lock!${sha256(`${name} reservation`)}`
+export const reservationNameOf = (name: string): string => `effect-lock!${sha256(`${name} reservation`)}`
 
 /** The text of a record. */
 export const encodeRecord = (record: MemcachedRecord): string => JSON.stringify(record)
