@@ -1,68 +1,40 @@
-/** Without a URL, the command line uses a local directory. It says so where that can mislead. */
-import { assert, it } from "@effect/vitest"
+/** Without a URL, the command line does nothing, because it would not see the locks of those who have one. */
+import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { program, start } from "../support/commandLine.ts"
-import { describeAsRoot } from "../support/describeAsRoot.ts"
+import { run } from "../support/commandLine.ts"
 
-const directory = `/tmp/effect-lock-${process.getuid?.()}`
+const commands = [
+  "run a -- echo ran",
+  "run --try -E 0 a -- echo ran",
+  "acquire a --owner b --ttl 1m",
+  "extend a --owner b --ttl 1m",
+  "release a --owner b",
+  "inspect --quiet a",
+  "list --json",
+  "break a 1",
+  "jobs --quiet",
+  "pause a --for 1h",
+  "resume a",
+  "stop a",
+  "rerun a",
+  "migrate",
+  "prune --older-than 1d",
+  "verify",
+  "drill"
+]
 
-/** Returns the output of the command line. A private mount keeps it away from the real default directory. */
-const outputWith = (env: Readonly<Record<string, string>>) => (...args: ReadonlyArray<string>) =>
-  Effect.gen(function*() {
-    const script = `mkdir -p -m 700 "$0" && mount -t tmpfs -o mode=700 tmpfs "$0" && exec "$@"`
-    const running = yield* start(["unshare", "--mount", "sh", "-c", script, directory, ...program, ...args], { env })
-    yield* running.ended
-    return { stdout: running.stdout(), stderr: running.stderr() }
-  })
-
-const outputOf = outputWith({})
-
-const programs: Readonly<Record<string, string>> = {
-  Effect: `import * as Effect from "effect/Effect"
-    import { layerConfig } from "effect-lock/fromUrl"
-    await Effect.runPromise(Effect.provide(Effect.void, layerConfig()))`,
-  async: `import { fromUrl } from "effect-lock/promises/fromUrl"
-    const locks = fromUrl(process.env.EFFECT_LOCK_URL + "?namespace=app")
-    await locks.withLock("b", async () => {})
-    await locks.close()`
-}
-
-const silence = { stdout: "", stderr: "" }
-
-describeAsRoot("without EFFECT_LOCK_URL", { concurrent: true, namespaces: true }, () => {
-  const commands = ["list", "list --json", "inspect a --json", "break a 1 --json", "jobs --json", "stop a --json"]
-  for (const command of [...commands, "resume a", "prune --older-than 1d", "migrate"]) {
-    it.live(`${command} names the variable`, () =>
-      Effect.map(outputOf(...command.split(" ")), ({ stderr }) => assert.include(stderr, "EFFECT_LOCK_URL is not set")))
-  }
-
-  it.live("--quiet and a nested run stay silent, and a nested list names the variable", () =>
+describe("without a URL", { concurrent: true }, () => {
+  it.live.each(commands)("%s exits with 64, and names the variable and the former default", (command) =>
     Effect.gen(function*() {
-      assert.deepStrictEqual(yield* outputOf("jobs", "--quiet"), silence)
-      assert.deepStrictEqual(yield* outputOf("run", "a", "--", ...program, "run", "b", "--", "true"), silence)
-      assert.include((yield* outputOf("run", "a", "--", ...program, "list", "b")).stderr, "EFFECT_LOCK_URL is not set")
+      const { code, stderr, stdout } = yield* run(command.split(" "))
+      assert.deepStrictEqual([code, stdout], [64, ""])
+      assert.match(stderr, /^effect-lock: EFFECT_LOCK_URL is not set\.[^\n]+\n$/)
+      assert.include(stderr, `file:///tmp/effect-lock-${process.getuid?.()},`)
     }))
 
-  for (const [launcher, env] of [["sudo", { SUDO_UID: "1000" }], ["Turborepo", { TURBO_HASH: "0f3a" }]] as const) {
-    it.live(`under ${launcher}, run warns once, unless it has a URL`, () =>
-      Effect.gen(function*() {
-        const launched = outputWith(env)
-        const { stderr } = yield* launched("run", "a", "--", ...program, "run", "b", "--", "true")
-        const warning = `^effect-lock: EFFECT_LOCK_URL is not set, and ${launcher} drops that variable.*--url\n$`
-        assert.match(stderr, new RegExp(warning))
-        assert.deepStrictEqual(yield* launched("run", "--url", `file://${directory}`, "a", "--", "true"), silence)
-        const withVariable = outputWith({ ...env, EFFECT_LOCK_URL: `file://${directory}` })
-        assert.deepStrictEqual(yield* withVariable("run", "a", "--", "true"), silence)
-      }))
-  }
-
-  for (const [name, source] of Object.entries(programs)) {
-    it.live(`a wrapped ${name} program warns, unless the user has chosen the directory`, () =>
-      Effect.gen(function*() {
-        const command = ["--", process.execPath, "--conditions=effect-lock-source", "--input-type=module", "-e", source]
-        const { stderr, stdout } = yield* outputOf("run", "a", ...command)
-        assert.include(stdout + stderr, "these locks do not exclude other machines")
-        assert.deepStrictEqual(yield* outputOf("run", "--url", `file://${directory}`, "a", ...command), silence)
-      }))
-  }
+  it.live("an empty variable is refused too", () =>
+    Effect.gen(function*() {
+      const { code, stdout } = yield* run(["run", "a", "--", "echo", "ran"], { env: { EFFECT_LOCK_URL: "" } })
+      assert.deepStrictEqual([code, stdout], [64, ""])
+    }))
 })

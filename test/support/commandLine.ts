@@ -63,7 +63,7 @@ export interface Running {
 
 const clean = (): NodeJS.ProcessEnv =>
   Object.fromEntries(
-    Object.entries(process.env).filter(([name]) => !/^(npm_|EFFECT_LOCK_|VITEST|NODE_|SUDO_|TURBO_)/.test(name))
+    Object.entries(process.env).filter(([name]) => !/^(npm_|EFFECT_LOCK_|VITEST|NODE_)/.test(name))
   )
 
 /** Starts any program; it is killed when the scope closes. */

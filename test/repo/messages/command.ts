@@ -49,13 +49,10 @@ export const command: Effect.Effect<Section, unknown, Scope.Scope> = Effect.gen(
   yield* print("stop report", "resume report", "pause report --for 1h", "pause report --for 2h", "inspect report")
   yield* print("resume report")
 
-  // `migrate` refuses a file URL before it opens it, so the user's default directory stays untouched.
-  for (const [launcher, env] of [["sudo", { SUDO_UID: "1000" }], ["Turborepo", { TURBO_HASH: "0f3a" }]] as const) {
-    const [warning = ""] = (yield* run(["migrate"], { env })).stderr.split("\n")
-    entries.push([
-      `effect-lock under ${launcher}, without a URL`,
-      warning.replace(/(?<=\/tmp\/effect-lock-)\d+/, "1000")
-    ])
-  }
+  const { code, stderr } = yield* run(["list"])
+  entries.push([
+    `effect-lock list, without a URL (exit code ${code})`,
+    stderr.trimEnd().replace(/(?<=\/tmp\/effect-lock-)\d+/, "1000")
+  ])
   return entries
 }).pipe(Effect.provide(Logger.layer([])))
