@@ -21,7 +21,9 @@ export const servers: ReadonlyArray<Program> = [
   { program: "etcdctl", apt: "etcd-client", brew: "etcd" },
   { program: "sqlite3", apt: "sqlite3", brew: "sqlite" },
   { program: "nc", apt: "netcat-openbsd", brew: "netcat" },
-  fromConda("kubectl", "kubernetes-client=1.34", ".servers")
+  fromConda("kubectl", "kubernetes-client=1.34", ".servers"),
+  // A shell with its own rules for quotes, into which the tests paste the commands that effect-lock prints.
+  { program: "fish", apt: "fish", brew: "fish" }
 ]
 
 /** For S3, MongoDB and Azure Blob. They are too large to install for every run. */
