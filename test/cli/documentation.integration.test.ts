@@ -70,7 +70,7 @@ describe("the script that locks itself", { concurrent: true }, () => {
 
   it.live("its form for nohup survives SIGHUP", () =>
     Effect.gen(function*() {
-      const { journal, options } = yield* scriptFolder(`${underNohup}\ntrap 'exit 7' WINCH\nwriter & wait`)
+      const { journal, options } = yield* scriptFolder(`${underNohup}\ntrap 'kill $!; exit 7' WINCH\nwriter & wait`)
       const script = yield* start(["nohup", "./job.sh"], options)
       yield* until("the script runs", () => journal().length > 0)
       script.signal("SIGHUP")
@@ -78,6 +78,20 @@ describe("the script that locks itself", { concurrent: true }, () => {
       assert.strictEqual(yield* script.ended, 7)
     }))
 })
+
+it.live.skipIf(!isInstalled("bash"))(
+  "the page's backup waits for its writer, so it needs no grace period",
+  () =>
+    Effect.gen(function*() {
+      const script = /^exec 3> [^`]+/m.exec(page)![0]
+      const { options } = yield* scriptFolder(
+        `pg_dump() { echo dump; }; gzip() { cat; sleep 0.2; echo end; }\n${script}`
+      )
+      const { code, stderr } = yield* run(["run", "--grace", "0", "backup", "--", "bash", "job.sh"], options)
+      assert.deepStrictEqual([code, stderr], [0, ""])
+      assert.strictEqual(readFileSync(`${options.cwd}/dump.gz`, "utf8"), "dump\nend\n")
+    })
+)
 
 describe("a command that uses Effect's ChildProcess", { concurrent: true }, () => {
   const option = /Effect's `ChildProcess`.*Pass `(.+?)`/.exec(page)?.[1]

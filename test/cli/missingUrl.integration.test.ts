@@ -24,13 +24,16 @@ const commands = [
 ]
 
 describe("without a URL", { concurrent: true }, () => {
-  it.live.each(commands)("%s exits with 64, and names the variable and the former default", (command) =>
-    Effect.gen(function*() {
-      const { code, stderr, stdout } = yield* run(command.split(" "))
-      assert.deepStrictEqual([code, stdout], [64, ""])
-      assert.match(stderr, /^effect-lock: EFFECT_LOCK_URL is not set\.[^\n]+\n$/)
-      assert.include(stderr, `file:///tmp/effect-lock-${process.getuid?.()},`)
-    }))
+  it.live.each(commands)(
+    "%s exits with 64, and names the variable and the former default",
+    (command) =>
+      Effect.gen(function*() {
+        const { code, stderr, stdout } = yield* run(command.split(" "))
+        assert.deepStrictEqual([code, stdout], [64, ""])
+        assert.match(stderr, /^effect-lock: EFFECT_LOCK_URL is not set\.[^\n]+\n$/)
+        assert.include(stderr, `file:///tmp/effect-lock-${process.getuid?.()},`)
+      })
+  )
 
   it.live("an empty variable is refused too", () =>
     Effect.gen(function*() {

@@ -63,7 +63,7 @@ describe("a process whose main thread has exited", () => {
       const pid = yield* pidOf(running.stdout)
       yield* until("its main thread has exited", () => !isRunning(pid))
       running.write("\n")
-      assert.strictEqual(yield* running.ended, 0)
+      assert.strictEqual(yield* running.ended, 83)
       assert.include(running.stderr(), `sent SIGKILL to hidden (pid ${pid})`)
       assert.isFalse(works(pid))
     }))
@@ -75,7 +75,8 @@ describeAsRoot("a /proc that hides processes", { concurrent: true, namespaces: t
       const running = yield* runScript(withHidepid(), "./hidden & read line")
       const pid = yield* pidOf(running.stdout)
       running.write("\n")
-      assert.strictEqual(yield* running.ended, 0)
+      assert.strictEqual(yield* running.ended, 83)
+      assert.include(running.stderr(), "stopped the remaining processes")
       assert.isFalse(works(pid))
     }))
 

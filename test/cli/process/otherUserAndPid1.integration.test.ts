@@ -63,6 +63,15 @@ describeAsRoot("a command that runs as another user", { concurrent: true }, () =
       assert.strictEqual(yield* running.ended, 81, running.stderr())
     }))
 
+  it.live("a background process that can't be stopped finishes under the lock, which is no failure", () =>
+    Effect.gen(function*() {
+      const { at, run: start } = yield* withSudo
+      const running = yield* start(["--grace", "100ms"], `while ! test -f ${at}/end; do sleep 0.05; done &`)
+      yield* until("it is reported", () => running.stderr().includes("the lock is kept until it ends"))
+      execFileSync("touch", [`${at}/end`])
+      assert.strictEqual(yield* running.ended, 0, running.stderr())
+    }))
+
   it.live("a signal that can't be forwarded is reported at once", () =>
     Effect.gen(function*() {
       const { at, run: start } = yield* withSudo
