@@ -1,8 +1,9 @@
 /** The rules of a fence in a database, and that it is a part of the caller's transactions. */
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Duration, Effect, Fiber, Latch, Layer, Logger } from "effect"
-import { Fence } from "effect-lock"
+import { Cause, Clock, Duration, Effect, Fiber, Latch, Layer, Logger } from "effect"
+import { Fence, withLock } from "effect-lock"
 import * as SqlFence from "effect-lock/fences/Sql"
+import * as Memory from "effect-lock/layers/Memory"
 import { SqlClient } from "effect/sql/SqlClient"
 import { isSqlError } from "effect/sql/SqlError"
 import { dialectOf } from "../../src/backends/sql/pool/client.ts"
@@ -153,6 +154,49 @@ describe.skipIf(!hasPostgres)("a fence in PostgreSQL", () => {
       yield* Fiber.join(claiming)
       assert.deepStrictEqual(done, ["written", "claimed"])
     }))
+
+  it.live("a paused holder blocks the next claim only for idleLimit, and its write is rolled back", () =>
+    Effect.gen(function*() {
+      const open = yield* databases[0][2]
+      const [one, other] = [yield* open, yield* open]
+      yield* on(one)(SqlFence.migrate())
+      yield* one`CREATE TABLE notes (note text)`
+      const [first, second] = [yield* registerOn(one, { idleLimit: "1500 millis" }), yield* registerOn(other)]
+      const claimed = Effect.flatMap(Effect.forkChild(second.claim("r", token(2n))), Fiber.join)
+      const late = first.within("r", token(1n), Effect.andThen(one`INSERT INTO notes VALUES ('late')`, claimed))
+      assert.instanceOf(yield* Effect.flip(late), Fence.RegisterError)
+      yield* registerOn(one).pipe(
+        Effect.flatMap((resumed) => resumed.within("r", token(3n), one`INSERT INTO notes VALUES ('next')`))
+      )
+      assert.deepStrictEqual(yield* other`SELECT note FROM notes`, [{ note: "next" }])
+    }))
+
+  it.effect("the idle limit follows the lease, lasts for one transaction, and never raises the session's", () =>
+    Effect.gen(function*() {
+      const sql = yield* Effect.flatten(databases[0][2])
+      yield* on(sql)(SqlFence.migrate())
+      const limit = Effect.map(
+        sql<{ readonly value: string }>`SELECT current_setting('idle_in_transaction_session_timeout') AS value`,
+        ([row]) => row!.value
+      )
+      const short = yield* withLock("short", { ttl: "2 seconds" })
+      const long = yield* withLock("long", { ttl: "11 minutes", safetyMargin: "1 minute" })
+      const limitIn = Effect.fnUntraced(function*(lease: typeof long, options?: SqlFence.Options, own = "0") {
+        const fence = yield* Effect.provideService(Fence.claim(lease), Fence.Register, yield* registerOn(sql, options))
+        const setOwn = sql`SELECT set_config('idle_in_transaction_session_timeout', ${own}, true)`
+        // A check inside the guard must not shorten the limit.
+        return yield* sql.withTransaction(Effect.andThen(setOwn, fence.guard(Effect.andThen(fence.check, limit))))
+      })
+      assert.strictEqual(yield* limitIn(short), "30s")
+      assert.strictEqual(yield* limitIn(long), "10min")
+      assert.strictEqual(yield* limitIn(long, { idleLimit: "5 seconds" }), "5s")
+      assert.strictEqual(yield* limitIn(long, { idleLimit: false }), "0")
+      assert.strictEqual(yield* limitIn(long, {}, "7s"), "7s")
+      assert.strictEqual(yield* (yield* registerOn(sql)).within("without a lease", token(1n), limit), "30s")
+      assert.strictEqual(yield* limit, "0")
+      const refusal = yield* Effect.flip(Effect.sandbox(registerOn(sql, { idleLimit: 0 })))
+      assert.match(Cause.pretty(refusal), /idleLimit must be a duration above 0/)
+    }).pipe(Effect.provide(Memory.layer())))
 
   it.live("a claim that has waited for 30 seconds warns of a paused holder, and goes on waiting", () =>
     Effect.gen(function*() {
