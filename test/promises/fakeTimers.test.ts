@@ -73,13 +73,13 @@ describe.each(runners)("under the fake timers of $name", ({ fake, pass, restore 
     fake()
     const server = faultyServer(Memory.layer())
     const locks = fromLayer(server.layer)
-    const call = locks.withLock("k", ({ signal }) => once(signal, "abort").then(() => "stopped"))
+    const call = locks.withLock("k", ({ signal }) => once(signal, "abort")).catch(String)
     await pass(1)
     server.startOutage()
     const before = Date.now()
     await locks.close()
     assert.strictEqual(Date.now(), before)
-    assert.strictEqual(await call, "stopped")
+    assert.match(String(await call), /the locks were closed during the work/)
   })
 
   it("the locks go on with real timers", async () => {

@@ -203,7 +203,7 @@ describe("the calls inside a run", () => {
 
   it("fail like all other waiting calls when close() ends the grace period", async () => {
     const locks = instance()
-    void untilAborted(locks, "taken")
+    void failure(untilAborted(locks, "taken"))
     const errors = [failure(locks.withLock("taken", never))]
     await schedule(locks, "k", { ...nightly, gracePeriod: "2s" }, () => {
       errors.push(failure(locks.withLock("taken", never)))
@@ -219,7 +219,7 @@ describe("the calls inside a run", () => {
   it("stop waiting when a leader is stopped, and only detached ones may still begin", async () => {
     const locks = instance()
     const observed: Array<unknown> = []
-    void untilAborted(locks, "taken")
+    void failure(untilAborted(locks, "taken"))
     const leader = await lead(locks, "k", async ({ signal }) => {
       observed.push(await failure(locks.withLock("taken", never)) === signal.reason)
       observed.push(await failure(locks.withLock("free", never)) === signal.reason)

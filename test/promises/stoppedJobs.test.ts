@@ -262,7 +262,7 @@ describe("a run in its grace period, after its shared runtime is disposed of", (
   })
 
   it("has the calls that it leaves behind aborted when it ends", async () => {
-    const work = (locks: Locks) => (void locks.withLock("row", ({ signal }) => aborted(signal)), sleep(5))
+    const work = (locks: Locks) => (locks.withLock("row", ({ signal }) => aborted(signal)).catch(() => {}), sleep(5))
     assert.deepStrictEqual(await disposed(work), [])
   })
 })
