@@ -145,7 +145,7 @@ const onEveryDatabase = (database: Database) => {
       const work = sql.withTransaction(
         Effect.all([write, sql.unsafe("RELEASE SAVEPOINT effect_sql_1").unprepared, lose])
       )
-      const seen = yield* observe(sql.withTransaction(Effect.ignore(Lock.guard(work, "k"))))
+      const seen = yield* observe(sql.withTransaction(Effect.ignore(Lock.detached(Lock.guard(work, "k")))))
       assert.deepStrictEqual(seen, { handler: "defect", logged: 0, rows: 0 })
     }))
 }

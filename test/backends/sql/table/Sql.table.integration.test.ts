@@ -3,7 +3,7 @@
  */
 import { assert, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Fiber, Logger, Result, Scope } from "effect"
-import { type Lease, LockBackend, withLock } from "effect-lock"
+import { type Lease, Lock, LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import * as Migrator from "effect/sql/Migrator"
 import { type SqlClient } from "effect/sql/SqlClient"
@@ -409,7 +409,7 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
       yield* client`CREATE TABLE notes (note TEXT)`
       const locks = yield* locksOn(client)
       const other = operations(yield* locksOn(yield* open))
-      yield* Effect.scoped(Effect.gen(function*() {
+      yield* Lock.scoped(Effect.gen(function*() {
         const scope = yield* Effect.scope
         const taken = Effect.provideService(withLock("k", { wait: 0 }), Scope.Scope, scope)
         const leases: Array<Lease> = []
@@ -441,14 +441,14 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
       const row = (client: SqlClient) => client`UPDATE accounts SET id = 1`
       yield* Effect.gen(function*() {
         yield* Effect.scoped(withLock("outside", { wait: "2 minutes" }))
-        yield* Effect.scoped(client.withTransaction(withLock("only looks", { wait: 0 })))
+        yield* Lock.scoped(client.withTransaction(withLock("only looks", { wait: 0 })))
         assert.deepStrictEqual(logged, [])
         yield* others.acquire("other", { key: "account" })
         // One has the lock and wants the row, the other one has the row and wants the lock.
         const stuck = yield* client.withTransaction(Effect.gen(function*() {
           yield* row(client)
           const theirs = yield* Effect.forkDetach(Effect.scoped(Effect.flatMap(open, row)))
-          const failure = yield* Effect.flip(Effect.scoped(withLock("account", { wait: "1 second" })))
+          const failure = yield* Effect.flip(Effect.scoped(Lock.detached(withLock("account", { wait: "1 second" }))))
           assert.strictEqual(failure._tag === "LockContended" ? failure.reason : failure._tag, "WaitOver")
           assert.isUndefined(theirs.pollUnsafe())
           return theirs
