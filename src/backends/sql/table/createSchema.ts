@@ -11,7 +11,7 @@ import * as Rules from "../../support/options/optionRules.ts"
 import { isNoSchema } from "../errors.ts"
 import type { Dialect } from "../pool/client.ts"
 import { noSchema } from "../reasons.ts"
-import { postgresString, quotePart, show, type Table } from "./name.ts"
+import { postgresBlock, postgresString, quotePart, show, type Table } from "./name.ts"
 
 /** Refuses the option where it could have no effect. */
 export const check = Effect.fnUntraced(function*(
@@ -38,15 +38,13 @@ export const check = Effect.fnUntraced(function*(
  * Its query locks a catalog, and so refreshes the session's cache, in which the schema would still be missing.
  */
 export const statement = (schema: string): string =>
-  `DO ${
-    postgresString(`BEGIN
+  postgresBlock(`BEGIN
   IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = ${postgresString(schema)}) THEN
     CREATE SCHEMA ${quotePart("pg", schema)};
   END IF;
 EXCEPTION WHEN duplicate_schema OR unique_violation THEN
   PERFORM FROM pg_catalog.pg_namespace LIMIT 1;
 END`)
-  }`
 
 /** Names the option in the error for a missing schema. The error stays a `SqlError`, which callers may be catching. */
 export const withAdvice = (error: SqlError, table: Table): SqlError => {

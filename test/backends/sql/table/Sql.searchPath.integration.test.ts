@@ -1,15 +1,16 @@
-/** The warnings about a second lock table on PostgreSQL. Each role has a schema of its own name, first on its path. */
+/** A second lock table on PostgreSQL. Each role has a schema of its own name, first on its path. */
 import { assert, it } from "@effect/vitest"
-import { Effect } from "effect"
+import { Effect, Fiber } from "effect"
 import { Fence, Lock, withLock } from "effect-lock"
 import * as SqlFence from "effect-lock/fences/Sql"
 import * as MemoryLock from "effect-lock/layers/Memory"
 import * as Sql from "effect-lock/layers/Sql"
-import type { SqlClient } from "effect/sql/SqlClient"
+import { SqlClient } from "effect/sql/SqlClient"
 import { on, postgresClient } from "../../../support/backends/sqlClients.ts"
 import { logged } from "../../../support/logged.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer } from "../../../support/servers/PostgresServer.ts"
+import { until } from "../../../support/until.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 
 const lockWith = (options?: Sql.Options) => {
@@ -60,7 +61,26 @@ describeDatabase("a second lock table in PostgreSQL", hasPostgres, () => {
       yield* Effect.fromResult(result)
       return lines.filter((line) => line.includes("do not exclude each other"))
     }, Effect.scoped)
-    return { execute, warningsOf, share: execute("GRANT USAGE ON SCHEMA web, worker, cron TO PUBLIC") }
+    /** Runs a migration that must be refused, and returns the tables that its error advises. */
+    const refusalOf = Effect.fnUntraced(function*(...[username, migration, searchPath]: Parameters<typeof warningsOf>) {
+      let message = ""
+      const refused = Effect.map(Effect.flip(migration), (error) => message = String(error))
+      assert.isEmpty(yield* warningsOf(username, refused, searchPath))
+      assert.match(message, /Misconfigured: .*would create a second lock table/)
+      const [shared, separate] = [...message.matchAll(/\?table=([\w.]+)/g)].map(([, table]) => table)
+      return { shared, separate }
+    })
+    const tables = Effect.map(
+      execute("SELECT schemaname FROM pg_tables WHERE tablename = 'effect_lock' ORDER BY 1"),
+      (rows) => rows.flatMap(Object.values)
+    )
+    return {
+      execute,
+      refusalOf,
+      tables,
+      warningsOf,
+      share: execute("GRANT USAGE ON SCHEMA web, worker, cron TO PUBLIC")
+    }
   })
 
   for (const [name, migration] of Object.entries(migrations)) {
@@ -69,42 +89,62 @@ describeDatabase("a second lock table in PostgreSQL", hasPostgres, () => {
         assert.isEmpty(yield* (yield* databaseWith()).warningsOf("web", migration))
       }))
 
-    it.live(`${name} warns once that it creates a second table, and names both`, () =>
+    it.live(`${name} refuses to create a second table, and both of its remedies work`, () =>
       Effect.gen(function*() {
-        const { share, warningsOf } = yield* databaseWith("worker")
-        const [warning = "", ...more] = yield* warningsOf("web", migration)
-        assert.match(
-          warning,
-          /worker\.effect_lock exists, but .* create web\.effect_lock\..*\?table=worker\.effect_lock /
-        )
-        assert.isEmpty(more)
-        assert.isEmpty(yield* warningsOf("web", migration))
+        const { refusalOf, share, tables, warningsOf } = yield* databaseWith("worker")
+        const { separate, shared } = yield* refusalOf("web", migration)
+        assert.deepStrictEqual([shared, separate], ["worker.effect_lock", "web.effect_lock"])
         yield* share
-        assert.deepStrictEqual(advisedBy(yield* warningsOf("cron", migration)), ["worker"])
+        yield* warningsOf("web", lockWith({ table: shared, migrate: true }))
+        assert.deepStrictEqual(yield* tables, ["worker"])
+        assert.isEmpty(yield* warningsOf("web", lockWith({ table: separate, migrate: true })))
+        assert.deepStrictEqual(yield* tables, ["web", "worker"])
       }))
 
-    it.live(`${name} warns before it creates the table`, () =>
+    it.live(`${name} names the existing table before it asks for the permission to create one`, () =>
       Effect.gen(function*() {
-        const { execute, warningsOf } = yield* databaseWith("worker")
+        const { execute, refusalOf } = yield* databaseWith("worker")
         yield* execute("REVOKE CREATE ON SCHEMA web FROM web")
-        assert.deepStrictEqual(advisedBy(yield* warningsOf("web", Effect.flip(migration))), ["worker"])
+        assert.strictEqual((yield* refusalOf("web", migration)).shared, "worker.effect_lock")
       }))
 
-    it.live(`${name} on a client with its own search_path warns only of a table in public, even a younger one`, () =>
+    it.live(`${name} on a client with its own search_path is refused too, but keeps a table that it has`, () =>
       Effect.gen(function*() {
-        assert.isEmpty(yield* (yield* databaseWith("worker")).warningsOf("postgres", migration, "web"))
-        const { warningsOf } = yield* databaseWith("worker", "public")
-        const warnings = yield* warningsOf("postgres", migration, "web")
-        assert.deepStrictEqual(advisedBy(warnings), ["public"])
-        assert.notInclude(warnings[0], "worker")
-        assert.isEmpty(yield* warningsOf("postgres", migration, "web"))
+        const { refusalOf, warningsOf } = yield* databaseWith("worker", "cron")
+        assert.strictEqual((yield* refusalOf("postgres", migration, "web")).separate, "web.effect_lock")
+        assert.isEmpty(yield* warningsOf("postgres", migration, "cron"))
+      }))
+
+    it.live(`${name} is refused if it has waited for another role's first migration`, () =>
+      Effect.gen(function*() {
+        const { execute, refusalOf, tables, warningsOf } = yield* databaseWith()
+        const waits = Effect.map(execute("SELECT 1 FROM pg_locks WHERE NOT granted"), (rows) => rows.length > 0)
+        const first = Effect.flatMap(SqlClient, (sql) =>
+          Effect.flatMap(
+            sql.withTransaction(Effect.gen(function*() {
+              yield* Sql.migrate()
+              return yield* Effect.tap(Effect.forkChild(refusalOf("web", migration)), until("the second waits", waits))
+            })),
+            Fiber.join
+          ))
+        yield* warningsOf("worker", first)
+        assert.deepStrictEqual(yield* tables, ["worker"])
+      }))
+
+    it.live(`${name} creates its table beside an application's table of the same name`, () =>
+      Effect.gen(function*() {
+        const { execute, warningsOf } = yield* databaseWith()
+        yield* execute("CREATE TABLE worker.effect_lock (id int)")
+        assert.isEmpty(yield* warningsOf("web", migration))
       }))
 
     it.live(`${name} and locks work if a catalog is forbidden`, () =>
       Effect.gen(function*() {
         for (const object of ["pg_attribute", "FUNCTION has_schema_privilege(oid, text)", "pg_settings"]) {
-          const { execute, warningsOf } = yield* databaseWith("worker")
+          const { execute, warningsOf } = yield* databaseWith()
           yield* execute(`REVOKE ALL ON ${object} FROM PUBLIC`)
+          yield* warningsOf("web", migration)
+          yield* execute(Sql.ddl("pg", "worker.effect_lock").join())
           yield* warningsOf("web", migration)
           yield* warningsOf("web", lockWith())
         }
@@ -136,11 +176,18 @@ describeDatabase("a second lock table in PostgreSQL", hasPostgres, () => {
       }))
   }
 
-  it.live("SqlLock.migrate warns before it creates a table that shadows one later on the search path", () =>
+  it.live("SqlLock.migrate refuses to shadow a table on the search path, and advises it over an older one", () =>
     Effect.gen(function*() {
-      const { execute, warningsOf } = yield* databaseWith("public")
-      yield* execute("REVOKE CREATE ON SCHEMA web FROM web")
-      assert.deepStrictEqual(advisedBy(yield* warningsOf("web", Effect.flip(Sql.migrate()))), ["public"])
+      const { refusalOf } = yield* databaseWith("worker", "public")
+      assert.strictEqual((yield* refusalOf("web", Sql.migrate())).shared, "public.effect_lock")
+    }))
+
+  it.live("the statement for a user's own migration tool refuses a second table too", () =>
+    Effect.gen(function*() {
+      const { execute, tables } = yield* databaseWith("worker")
+      const { reason } = yield* Effect.flip(execute(Sql.ddl("pg").join()))
+      assert.include(String(reason.cause), "another schema has a lock table of this name")
+      assert.deepStrictEqual(yield* tables, ["worker"])
     }))
 
   it.live("a process warns once of a table in a schema that it may use, unless it has chosen its schema", () =>

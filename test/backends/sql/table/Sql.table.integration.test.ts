@@ -283,10 +283,8 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
       assert.isEmpty(yield* warnings())
       yield* client`CREATE SCHEMA own`
       yield* onEveryConnection(client, "SET search_path = own, public")
-      for (const verb of ["create", "selects"]) {
-        const expected = `public.effect_lock exists, .* ${verb} own.effect_lock.*table=public\\.`
-        assert.match((yield* warnings()).join(), new RegExp(expected))
-      }
+      assert.include((yield* warnings("own.effect_lock")).join(), "makes this migration create own.effect_lock")
+      assert.match((yield* warnings()).join(), /public.effect_lock exists, .* selects own.effect_lock.*table=public\./)
       const named = yield* warnings("own.effect_lock")
       assert.match(named.join(), /^own.effect_lock shadows public.effect_lock .*table: "public\./)
       assert.isEmpty(yield* warnings("public.effect_lock"))
