@@ -239,7 +239,14 @@ const sqlite = sql("sqlite", [
   ["the file is read-only", { errcode: 8 }],
   ["the file is not a database", { errcode: 26 }],
   ["the disk is full", { errcode: 13 }],
-  ["the disk fails", { errcode: 10 }]
+  ["the disk fails", { errcode: 10 }],
+  ["the file was replaced", { code: "FILE_REPLACED" }],
+  ["the child process was killed", { code: "CHILD_ENDED", message: "SIGKILL" }],
+  ["there are too many processes", { code: "CHILD_NOT_STARTED", message: "EAGAIN" }],
+  ["the executable was deleted", { code: "CHILD_NOT_STARTED", message: "ENOENT" }],
+  ["Node's permission model forbids a child", { code: "CHILD_NOT_STARTED", message: "ERR_ACCESS_DENIED" }],
+  ["Deno forbids a child", { code: "CHILD_NOT_STARTED", message: "NotCapable" }],
+  ["the program is a single executable", { code: "CHILD_NOT_STARTED", message: "SINGLE_EXECUTABLE" }]
 ])
 
 const refusedSetting = new SqlError({

@@ -1,28 +1,14 @@
-/** The command that moves locks out of an application's SQLite file, as the pages and the log give it. */
+/** The command that moves locks out of an application's SQLite file, as the pages give it. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Schedule } from "effect"
 import { Job } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
-import { closeSync, openSync } from "node:fs"
 import { run } from "../../../support/commandLine.ts"
-import { logged } from "../../../support/logged.ts"
 import { until } from "../../../support/until.ts"
 import { blockWith, lacksAny, shell, temporaryFolder } from "./terminal.ts"
 
 const urlOf = (folder: string, file: string, table: string): FromUrl.LockUrl =>
   `sqlite://${folder}/${encodeURIComponent(file)}?migrate=true&table=${encodeURIComponent(table)}`
-
-/** The command in the warning that a layer logs if a second library has the file's index open. */
-const loggedCommand = Effect.fnUntraced(function*(folder: string, file: string, table: string) {
-  const { lines } = yield* logged(Effect.scoped(Effect.gen(function*() {
-    const secondLibrary = Effect.acquireRelease(
-      Effect.sync(() => openSync(`${folder}/${file}-shm`, "r")),
-      (fd) => Effect.sync(() => closeSync(fd))
-    )
-    yield* Effect.provide(secondLibrary, FromUrl.layer(urlOf(folder, file, table)))
-  })))
-  return /: (sqlite3 .*)$/.exec(lines.join())![1]!
-})
 
 const yearly = Schedule.cron(`0 0 1 ${(new Date().getUTCMonth() + 6) % 12 + 1} *`, "UTC")
 
@@ -36,10 +22,7 @@ const upgradeSteps = Effect.fnUntraced(function*(folder: string) {
 describe.skipIf(lacksAny("sqlite3"))("moving the locks to a SQLite file of their own", () => {
   const cases = [
     ["the page", pagesCommand, "app.db", "effect_lock"],
-    ["the upgrade notes", upgradeSteps, "app.db", "effect_lock"],
-    ["the log", loggedCommand, "app.db", "main.job_locks"],
-    ["the log", loggedCommand, "-Ann's app.db", "my \"locks\" $€"],
-    ["the log", loggedCommand, "locks.db", "effect_lock"]
+    ["the upgrade notes", upgradeSteps, "app.db", "effect_lock"]
   ] as const
   for (const [source, commandOf, file, table] of cases) {
     it.live(`the command of ${source} keeps a persistent lock and a job's pause, in ${table} of ${file}`, () =>
@@ -56,7 +39,7 @@ describe.skipIf(lacksAny("sqlite3"))("moving the locks to a SQLite file of their
         )
         assert.strictEqual(yield* codeIn(file, "pause", "report", "--for", "1h"), 0)
 
-        const command = yield* commandOf(folder, file, table)
+        const command = yield* commandOf(folder)
         yield* shell(folder)(command)
         const target = command.split(" ").at(-1)!
         assert.notStrictEqual(target, file)
