@@ -8,6 +8,7 @@ import { TestClock } from "effect/testing"
 import { CurrentLeaseContext } from "../../src/internal/lock/guarding/leaseContext.ts"
 import { immediately } from "../support/immediately.ts"
 import { backend, steal, unreachable } from "../support/stubBackend.ts"
+import { withWatchedLock } from "../support/watchedLock.ts"
 
 const lossOf = <A, E>(exit: Exit.Exit<A, E> | undefined): LockLost => {
   const error = exit === undefined ? Option.none() : Exit.findErrorOption(exit)
@@ -82,12 +83,12 @@ describe("the release of a lost lease", () => {
       assert.deepStrictEqual([count("release"), yield* holder("k")], [1, undefined])
     }))
 
-  it.effect("the release is sent at once if no work runs under the lease", () =>
+  it.effect("the release is sent at once if the program takes the loss, and guards no work", () =>
     Effect.gen(function*() {
       const world = yield* backend()
       const { count, provide } = world
       const work = yield* Effect.forkChild(
-        Effect.scoped(Effect.andThen(withLock("k", { ttl: "30 seconds" }), slowly(4))).pipe(provide),
+        Effect.scoped(Effect.andThen(withWatchedLock("k", { ttl: "30 seconds" }), slowly(4))).pipe(provide),
         immediately
       )
       yield* drain(world)
@@ -206,10 +207,11 @@ describe("memory after a lease has ended", () => {
       const scope = yield* Scope.make()
       const remaining = () => scope.state._tag === "Open" ? scope.state.finalizers?.size ?? 0 : 0
       for (let i = 0; i < 20; i++) {
-        yield* withLock(`k${i}`, { ttl: "30 seconds" }).pipe(Scope.provide(scope), provide)
+        yield* withWatchedLock(`k${i}`, { ttl: "30 seconds" }).pipe(Scope.provide(scope), provide)
         yield* steal(real, `k${i}`)
       }
-      assert.strictEqual(remaining(), 20)
+      // Each lease and its watcher.
+      assert.strictEqual(remaining(), 40)
       yield* TestClock.adjust("15 seconds")
       assert.strictEqual(remaining(), 0)
       yield* Scope.close(scope, Exit.void)

@@ -7,6 +7,7 @@ import { Lock, LockBackendError, LockContended, LockLost, type LockOptions, Thro
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
 import { backend, steal, unreachable } from "../support/stubBackend.ts"
+import { withWatchedLock } from "../support/watchedLock.ts"
 
 const errorOf = <A, E>(exit: Exit.Exit<A, E> | undefined): unknown =>
   exit === undefined ? undefined : Option.getOrUndefined(Exit.findErrorOption(exit))
@@ -125,7 +126,7 @@ describe("a caller that does not wait", () => {
       }
       const { provide } = yield* backend()
       const onStalledClock = Effect.provideService(Clock.Clock, stalled)
-      yield* withLock("k", { ttl: "1 second" }).pipe(provide, onStalledClock)
+      yield* withWatchedLock("k", { ttl: "1 second" }).pipe(provide, onStalledClock)
       now = 2_000_000_000n
       const second = yield* Lock.guardIfAvailable(Effect.void, "k").pipe(provide, onStalledClock, Effect.forkChild)
       yield* TestClock.adjust(0)
@@ -242,7 +243,7 @@ describe("a caller that waits for itself", () => {
       for (const options of [{ renewEvery: false }, { maxHold: "20 seconds" }] as const) {
         const caller = yield* Effect.forkChild(
           Effect.scoped(Effect.gen(function*() {
-            yield* withLock("k", { ttl: "30 seconds", ...options })
+            yield* withWatchedLock("k", { ttl: "30 seconds", ...options })
             yield* withLock("k", { ttl: "30 seconds" })
           })).pipe(provide),
           immediately

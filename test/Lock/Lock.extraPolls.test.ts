@@ -141,7 +141,8 @@ describe("the last poll", () => {
           tryAcquire: (request) =>
             Effect.suspend(() =>
               real.tryAcquire(attempt() === 1 ? { ...request, key: "k" } : { ...request, key: "free" })
-            )
+            ),
+          release: (request) => real.release({ ...request, key: "free" })
         }))
         const fiber = yield* start(call)
         yield* TestClock.adjust("10 seconds")

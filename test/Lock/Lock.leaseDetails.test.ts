@@ -1,17 +1,18 @@
 /** What a lease says about itself: the errors of `ensure`, the reason for its loss, and its holder to local callers. */
 import { assert, describe, it } from "@effect/vitest"
 import { DateTime, Duration, Effect, Fiber, Option, Stream } from "effect"
-import { Lock, type LockOptions, withLock } from "effect-lock"
+import { Lock, type LockOptions } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
 import { log } from "../support/pooledBackend.ts"
 import { backend, steal, unreachable } from "../support/stubBackend.ts"
+import { withWatchedLock } from "../support/watchedLock.ts"
 
 /** A lease of "k" that is trusted for 29 seconds, and whose log lines are dropped. */
 const leased = (options: LockOptions, replace?: Parameters<typeof backend>[0]) =>
   Effect.gen(function*() {
     const stub = yield* backend(replace)
-    const take = withLock("k", { ttl: "30 seconds", safetyMargin: "1 second", ...options })
+    const take = withWatchedLock("k", { ttl: "30 seconds", safetyMargin: "1 second", ...options })
     return { ...stub, lease: yield* take.pipe(stub.provide, log().logged) }
   })
 

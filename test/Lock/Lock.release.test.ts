@@ -336,28 +336,3 @@ describe("a layer that closes", () => {
       assert.closeTo(Duration.toMillis(took), 10, 0.01)
     }))
 })
-
-describe("a release that finds its lock gone", () => {
-  const linesWith = Effect.fnUntraced(function*(release: Service["release"], workMillis = 0) {
-    const { provide } = yield* backend(() => ({ release }))
-    const call = Lock.guard(Effect.sleep(workMillis), "k", { renewEvery: false })
-    const fiber = yield* Effect.forkChild(logged(provide(call)), immediately)
-    yield* TestClock.adjust("1 minute")
-    const { lines, result } = yield* Fiber.join(fiber)
-    assert.strictEqual(result._tag, "Success")
-    return lines
-  })
-  const slowNotHeld = () => Effect.delay(Effect.succeed("NotHeld" as const), "3 seconds")
-
-  it.effect("logs one warning, and the call still succeeds", () =>
-    Effect.map(linesWith(slowNotHeld), (lines) => assert.match(lines.join("\n"), /^lock "k" was no longer held.*$/)))
-
-  it.effect("is silent if the lock may have expired meanwhile", () =>
-    Effect.map(linesWith(slowNotHeld, 28_000), (lines) => assert.isEmpty(lines)))
-
-  it.effect("is silent after a retry", () =>
-    Effect.gen(function*() {
-      let requests = 0
-      assert.isEmpty(yield* linesWith(() => requests++ === 0 ? Effect.fail(unreachable("release")) : slowNotHeld()))
-    }))
-})

@@ -2,7 +2,7 @@
  * A caller that waits for a lease of its own, and is not refused: another fiber releases the lease, or the log warns.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Option, type Scope } from "effect"
+import { Effect, Fiber, Option, Scope } from "effect"
 import { Flight, type Lease, Lock, type LockBackend, Permits, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
@@ -71,11 +71,35 @@ describe("a lease that a worker releases", () => {
     }))
 })
 
+describe("nested plain scopes of one key", () => {
+  for (const [name, scoped] of Object.entries<(program: Program) => Program>(scopes)) {
+    it.effect(`a call in an inner ${name} fails at once`, () =>
+      Effect.gen(function*() {
+        for (const outer of [withLock("k"), Effect.withSpan(withLock("k"), "take"), Lock.withLocks(["j", "k"])]) {
+          const program = Effect.andThen(outer as Program, scoped(withLock("k")))
+          assert.deepStrictEqual(yield* after(0, program), { end: "Self", warnings: 0 })
+        }
+      }))
+  }
+
+  it.effect("a fiber that has passed its scope on waits for that scope", () =>
+    Effect.gen(function*() {
+      const round = Effect.gen(function*() {
+        const scope = yield* Scope.make()
+        yield* Scope.provide(withLock("k"), scope)
+        yield* Effect.forkChild(Scope.use(Effect.sleep("1 second"), scope))
+      })
+      assert.deepStrictEqual(yield* after(4, Effect.replicateEffect(round, 3)), { end: "succeeded", warnings: 0 })
+    }))
+})
+
 describe("the warning of a caller that waits for itself", () => {
   const writerComes = Effect.andThen(Effect.forkScoped(Lock.detached(again)), Effect.sleep(1))
   const stuck: Readonly<Record<string, Program>> = {
-    "an inner Effect.scoped": Effect.andThen(withLock("k"), Effect.scoped(withLock("k"))),
-    "an inner Lock.scoped": Effect.andThen(withLock("k"), Lock.scoped(withLock("k"))),
+    "an inner scope after a lease that was passed on": Effect.andThen(
+      Effect.map(withLock("k"), (lease) => lease.release),
+      Effect.scoped(withLock("k"))
+    ),
     "a permit beyond the limit": Lock.scoped(Effect.andThen(permits.takeScoped(3), permits.takeScoped(1))),
     "permits beyond the limit in several fibers": Lock.scoped(
       Effect.replicateEffect(permits.takeScoped(1), 4, { concurrency: 4 })
@@ -118,7 +142,7 @@ describe("the warning of a caller that waits for itself", () => {
   it.effect("each caller waits 5 seconds before it is warned of, although others have waited longer", () =>
     Effect.gen(function*() {
       const program = Effect.all([
-        withLock("k"),
+        Effect.map(withLock("k"), (lease) => lease.release),
         Effect.forkScoped(Lock.detached(Lock.guard(Effect.void, "k", { wait: "1 hour" })), immediately),
         Effect.sleep("3 seconds"),
         Effect.scoped(withLock("k"))

@@ -118,11 +118,28 @@ describe("every step of the work holds the lock", () => {
   }
 })
 
-describe("without Lock.stopOnLoss, the work continues after a loss, with a warning", () => {
+describe("without Lock.stopOnLoss", () => {
+  // The fiber that took the lock has ended in these places. The timeout and the race were built outside any fiber.
+  const failsAtClose = { unlocked: 7, outcome: "LockLost", isWarned: true }
+  const outOfReach: Record<string, object> = {
+    "a timeout around withLock": failsAtClose,
+    "a race around withLock": failsAtClose,
+    "Effect.all": failsAtClose,
+    "an RcMap": failsAtClose,
+    "a LayerMap": failsAtClose,
+    "a ScopedCache": failsAtClose,
+    "a Pool": { ...failsAtClose, outcome: "success" },
+    "Layer.mergeAll": { unlocked: 0, outcome: "running", isWarned: true }
+  }
+  const stopped = { unlocked: 0, outcome: "LockLost", isWarned: false }
   for (const [name, place] of Object.entries(underStopOnLoss)) {
-    it.effect(name, () =>
+    it.effect(`${name}: a loss ${name in outOfReach ? "can't reach all of" : "stops"} the work`, () =>
       Effect.gen(function*() {
-        assert.include(yield* observe(place, "loss"), { locked: 3, unlocked: 7, isWarned: true })
+        assert.deepStrictEqual(yield* observe(place, "loss"), {
+          locked: 3,
+          isFree: true,
+          ...outOfReach[name] ?? stopped
+        })
       }))
   }
 })

@@ -1,6 +1,6 @@
-/** The warnings of docs/operations.md and docs/locks.md about work in a plain `Effect.scoped`. */
+/** What docs/operations.md and docs/locks.md say about a break and `maxHold`. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Logger } from "effect"
+import { Effect, Fiber, Logger } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
@@ -14,9 +14,9 @@ describe.each([
   const work = Effect.andThen(withLock("k", options), Effect.never)
 
   it.effect.each([
-    { name: "and work in Effect.scoped continues", holder: Effect.scoped(work), isRunning: true },
-    { name: "and work in Lock.scoped has stopped", holder: Lock.scoped(work), isRunning: false }
-  ])("$name", ({ holder, isRunning }) =>
+    { name: "and work in Effect.scoped has stopped", holder: Effect.scoped(work) },
+    { name: "and work in Lock.scoped has stopped", holder: Lock.scoped(work) }
+  ])("$name", ({ holder }) =>
     Effect.gen(function*() {
       const store = Memory.makeStoreUnsafe()
       const inNewProcess = Effect.provideServiceEffect(LockBackend, Memory.make({ store }))
@@ -25,6 +25,6 @@ describe.each([
       yield* inNewProcess(end)
       yield* TestClock.adjust("11 seconds")
       yield* inNewProcess(Lock.guard(Effect.void, "k", { wait: 0 }))
-      assert.strictEqual(fiber.pollUnsafe() === undefined, isRunning)
+      assert.include(yield* Effect.flip(Fiber.join(fiber)), { _tag: "LockLost" })
     }).pipe(Effect.provide(Logger.layer([]))))
 })

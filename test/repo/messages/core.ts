@@ -127,9 +127,11 @@ export const loss: Effect.Effect<Section, never, Scope.Scope> = Effect.gen(funct
     })
   const unguarded = yield* Effect.gen(function*() {
     const made = yield* backend()
-    const work = Effect.all([withLock(key), broken(made), TestClock.adjust("1 minute")])
-    return (yield* logged(made.provide(Effect.scoped(work)))).lines.join("\n")
+    const layers = Layer.merge(Layer.effectDiscard(withLock(key)), Layer.empty)
+    const work = Effect.andThen(broken(made), TestClock.adjust("1 minute"))
+    return (yield* logged(made.provide(Effect.provide(work, layers)))).lines.join("\n")
   })
+  const atRelease = yield* Effect.flatMap(backend(), (made) => Effect.flip(made.provide(Lock.guard(broken(made), key))))
   return [
     ["no renewal was answered until the ttl was over", yield* losing(() => Effect.void, {}, silent)],
     ["it is not renewed", yield* losing(() => Effect.void, { renewEvery: false })],
@@ -138,7 +140,8 @@ export const loss: Effect.Effect<Section, never, Scope.Scope> = Effect.gen(funct
     ["an operator broke it, or the server forgot it", yield* losing(broken)],
     ["it was already released", released],
     ["the layer was already closed", closed],
-    ["the log line if it was taken under Effect.scoped", unguarded]
+    ["only its release found the lock gone", atRelease],
+    ["the log line if it was taken in a merged layer", unguarded]
   ] as const
 }).pipe(Effect.orDie)
 
