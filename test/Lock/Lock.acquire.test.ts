@@ -95,7 +95,7 @@ describe("acquire and release", () => {
   it.effect("invalid input is refused before anything is sent", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
-      const wrong: ReadonlyArray<Effect.Effect<unknown, Errors, LockBackend | Scope.Scope>> = [
+      const wrong: ReadonlyArray<Effect.Effect<unknown, LockError, LockBackend | Scope.Scope>> = [
         withLock(""),
         withLock("k", { ttl: 0 }),
         withLock("k", { ttl: "99 millis" }),

@@ -1,7 +1,8 @@
 /** Work that ends before its first renewal learns of a loss only from its release. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Exit, Fiber, Layer, Logger, Result } from "effect"
-import { Flight, Job, Leader, Lock, type LockBackend, LockLost, Once, Permits, withLock } from "effect-lock"
+import { Clock, Effect, Exit, Fiber, Layer, Logger, Result } from "effect"
+import { Flight, Job, Leader, Lock, LockBackend, LockLost, Once, Permits, withLock } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
 import { acquire, fromLayer } from "effect-lock/promises"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
@@ -18,7 +19,7 @@ const afterTheft = Effect.fnUntraced(function*(call: (work: Effect.Effect<void>)
   const { holder, provide, real } = yield* backend()
   const seen = yield* logged(provide(call(Effect.asVoid(Effect.orDie(steal(real, "k"))))))
   yield* TestClock.adjust(0)
-  assert.strictEqual((yield* holder("k"))?.ownerId, "thief")
+  assert.strictEqual(yield* holder("k"), "thief")
   return seen
 })
 
@@ -62,14 +63,16 @@ describe("a call whose release finds the lock gone fails with LockLost", () => {
 
   it.effect("async code", () =>
     Effect.gen(function*() {
-      const { layer, real } = yield* backend()
-      const run = Effect.runPromiseWith(yield* Effect.context())
+      // The store's clock stands still, so no lease expires there.
+      const real = yield* Memory.make({ store: Memory.makeStoreUnsafe({ clock: yield* Clock.Clock }) })
+      const layer = Layer.effect(LockBackend, LockBackend.make({ ...real }))
       const locks = yield* Effect.acquireRelease(
         Effect.sync(() => fromLayer(Layer.provideMerge(layer, Logger.layer([])))),
         (locks) => Effect.promise(locks.close)
       )
       const errorOf = (call: () => Promise<unknown>) => Effect.promise(() => call().catch((error: unknown) => error))
-      const theft = () => run(flatMap(steal(real, "k"), ({ release }) => release))
+      const { break: breakLock, inspect } = Lock.on(real)
+      const theft = () => Effect.runPromise(flatMap(inspect("k"), ([held]) => breakLock("k", held!.ownerId, { now: true })))
       assertGone(yield* errorOf(() => locks.withLock("k", theft)))
       assertGone(yield* errorOf(() => locks.withLock(["j", "k"], theft)))
       assertGone(yield* errorOf(() => acquire(locks, "k").then((handle) => theft().then(handle.release))))
@@ -97,8 +100,8 @@ describe("a release that finds the lock gone", () => {
         for (const hold of [Lock.guard("k"), (work: Program): Program => scoped(then(lock, work))]) {
           const { result } = yield* afterTheft((work) => Effect.exit(hold(then(work, ending))))
           const exit = Result.merge(result) as Exit.Exit<unknown, unknown>
-          const expected = ending === Effect.interrupt ? ["Interrupt"] : ["Fail"]
-          assert.deepStrictEqual(Exit.isFailure(exit) && exit.cause.reasons.map(({ _tag }) => _tag), expected)
+          const expected = ending === Effect.interrupt ? "Interrupt" : "Fail"
+          assert.deepStrictEqual(Exit.isFailure(exit) && exit.cause.reasons.map(({ _tag }) => _tag), [expected])
         }
       }
     }))

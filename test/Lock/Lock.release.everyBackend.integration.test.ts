@@ -1,7 +1,7 @@
 /** Releases that must not let work overlap with the next holder in silence, on real servers. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Latch, ScopedCache } from "effect"
-import { Lock, type LockBackend } from "effect-lock"
+import { Lock, type LockBackend, type LockError } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { Redis } from "ioredis"
@@ -16,10 +16,12 @@ type Backend = LockBackend["Service"]
 const patient = { ttl: "5 minutes", operationTimeout: "1 minute" } as const
 const cannotTell = /^(s3|dynamodb|azure|mongodb|nats|records)/
 
-const warningsOf = <A, E>(call: Effect.Effect<A, E>) =>
+/** Counts the warnings of a lock that is gone. The call must fail if there is one, and succeed otherwise. */
+const warningsOf = <A>(call: Effect.Effect<A, LockError>) =>
   Effect.map(logged(call), ({ lines, result }) => {
-    assert.strictEqual(result._tag, "Success")
-    return lines.filter((line) => line.includes("no longer held when")).length
+    const count = lines.filter((line) => line.includes("no longer held when")).length
+    assert.strictEqual(result._tag === "Failure" ? result.failure._tag : "success", count > 0 ? "LockLost" : "success")
+    return count
   })
 
 const checkEviction = Effect.fnUntraced(function*(ours: Backend, theirs: Backend) {
@@ -38,7 +40,7 @@ const checkEviction = Effect.fnUntraced(function*(ours: Backend, theirs: Backend
 describe("a release", () => {
   for (const backend of backendsAndStores) {
     it.live.skipIf(isMissing(backend))(
-      `on ${backend.name} waits for guards, and warns only of a lock that is gone`,
+      `on ${backend.name} waits for guards, and fails only if the lock is gone`,
       () =>
         Effect.gen(function*() {
           const make = yield* backend.start

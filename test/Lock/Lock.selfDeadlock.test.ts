@@ -75,7 +75,7 @@ describe("nested plain scopes of one key", () => {
   for (const [name, scoped] of Object.entries<(program: Program) => Program>(scopes)) {
     it.effect(`a call in an inner ${name} fails at once`, () =>
       Effect.gen(function*() {
-        for (const outer of [withLock("k"), Effect.withSpan(withLock("k"), "take"), Lock.withLocks(["j", "k"])]) {
+        for (const outer of [withLock("k"), Lock.withLocks(["j", "k"]), Lock.withLockOfAny(["k"])]) {
           const program = Effect.andThen(outer as Program, scoped(withLock("k")))
           assert.deepStrictEqual(yield* after(0, program), { end: "Self", warnings: 0 })
         }
@@ -96,6 +96,10 @@ describe("nested plain scopes of one key", () => {
 describe("the warning of a caller that waits for itself", () => {
   const writerComes = Effect.andThen(Effect.forkScoped(Lock.detached(again)), Effect.sleep(1))
   const stuck: Readonly<Record<string, Program>> = {
+    "an inner scope after a call in a span of its own": Effect.andThen(
+      Effect.withSpan(withLock("k"), "take"),
+      Effect.scoped(withLock("k"))
+    ),
     "an inner scope after a lease that was passed on": Effect.andThen(
       Effect.map(withLock("k"), (lease) => lease.release),
       Effect.scoped(withLock("k"))
@@ -122,7 +126,7 @@ describe("the warning of a caller that waits for itself", () => {
     ),
     "detached code that is not forked": Lock.guard(Lock.detached(again), "k"),
     "a caller for any of its own keys": Effect.andThen(
-      Lock.withLocks(["j", "k"]),
+      Effect.withSpan(Lock.withLocks(["j", "k"]), "take"),
       Effect.scoped(Lock.withLockOfAny(["j", "k"]))
     ),
     "a release that only comes afterwards": Effect.flatMap(
@@ -153,7 +157,7 @@ describe("the warning of a caller that waits for itself", () => {
   it.effect("a caller for any of its own keys is not warned of in its first 5 seconds, nor if it has a limit", () =>
     Effect.gen(function*() {
       const any = (options?: Lock.AnyOptions) =>
-        Effect.andThen(Lock.withLocks(["j", "k"]), Effect.scoped(Lock.withLockOfAny(["j", "k"], options)))
+        Effect.andThen(Effect.withSpan(Lock.withLocks(["j", "k"]), "take"), Effect.scoped(Lock.withLockOfAny(["j", "k"], options)))
       yield* TestClock.adjust("1 minute")
       assert.deepStrictEqual(yield* after(4, any()), { end: "waits", warnings: 0 })
       assert.deepStrictEqual(yield* after(60, any({ wait: "1 hour" })), { end: "waits", warnings: 0 })

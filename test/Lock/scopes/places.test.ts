@@ -121,7 +121,7 @@ describe("every step of the work holds the lock", () => {
 describe("without Lock.stopOnLoss", () => {
   // The fiber that took the lock has ended in these places. The timeout and the race were built outside any fiber.
   const failsAtClose = { unlocked: 7, outcome: "LockLost", isWarned: true }
-  const outOfReach: Record<string, object> = {
+  const outOfReach: Record<string, typeof failsAtClose> = {
     "a timeout around withLock": failsAtClose,
     "a race around withLock": failsAtClose,
     "Effect.all": failsAtClose,

@@ -1,7 +1,7 @@
 /** A loss in a plain scope: which work stops, who gets the error, and how long the lock is kept. */
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Context, Duration, Effect, Exit, Fiber, FiberMap, Layer, RcMap, Scope, Stream } from "effect"
-import { type Lease, Lock, LockBackend, type LockOptions, Permits, withLock } from "effect-lock"
+import { type Cause, Clock, Context, Duration, Effect, Exit, Fiber, FiberMap, Layer, RcMap, Scope, Stream } from "effect"
+import { type Lease, Lock, LockBackend, type LockError, type LockOptions, Permits, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { Doubles } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
@@ -119,7 +119,8 @@ describe("the error of a loss", () => {
 })
 
 describe("a program that takes the loss itself goes on", () => {
-  const handled = Effect.catchTag("LockLost", () => Effect.sleep("1 second"))
+  const handled = <R>(work: Effect.Effect<unknown, LockError | "failed" | Cause.TimeoutError, R>) =>
+    Effect.catchTag(work, "LockLost", () => Effect.sleep("1 second"))
   const ended = { locked: 3, unlocked: 0, outcome: "success" }
 
   afterLoss("with lease.guard", ended, ({ work }) => scoped(flatMap(lock, ({ guard }) => handled(guard(work)))))

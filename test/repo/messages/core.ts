@@ -1,5 +1,5 @@
 /** Messages that are the same on every backend: contention, lost leases, invalid requests and broken backends. */
-import { Duration, Effect, Exit, Fiber, Option, Schedule, Scope, Stream } from "effect"
+import { Duration, Effect, Exit, Fiber, Layer, Option, Schedule, Scope, Stream } from "effect"
 import { Fence, Flight, type Lease, Lock, LockBackend, type LockOptions, Once, Permits, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../../support/immediately.ts"

@@ -131,8 +131,6 @@ compiles(Lock.on(Work))
 compiles(LockBackend.make({ name: "mine" }))
 // @ts-expect-error -- a service is made by LockBackend.make: what an author writes has no slot
 export const handMade: LockBackend["Service"] = null as unknown as Parameters<typeof LockBackend.make>[0]
-// @ts-expect-error -- waiting has no LockLost before there is a lease
-compiles(withLock("k").pipe(Effect.catchTag("LockLost", () => pure)))
 // @ts-expect-error -- not held is not an error here
 compiles(withLockIfAvailable("k").pipe(Effect.catchTag("LockContended", () => pure)))
 // @ts-expect-error -- not a reason
