@@ -42,6 +42,8 @@ export const measureRenewal = (
       )
       const acquiredPerSecond = task.leases / (performance.now() - begin) * 1000
       const heap = megabytes() - before
+      // A lost lease is counted below, and must not interrupt the measurement.
+      for (const lease of leases) yield* Effect.forkScoped(lease.lost, { startImmediately: true })
       // Each lease was renewed at least once before anything is counted.
       yield* Effect.sleep(Duration.millis(task.ttl / 2))
       say("ready")

@@ -1,12 +1,11 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Exit, Fiber, Option, Random, Result, Schedule, Scope } from "effect"
 import {
-  type InvalidLockRequest,
   Lock,
   type LockBackend,
   LockBackendError,
-  type LockContended,
   LockDefaults,
+  type LockError,
   Permits,
   withLock,
   withLockIfAvailable
@@ -15,8 +14,6 @@ import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
 import { backend, hold, unreachable } from "../support/stubBackend.ts"
-
-type Errors = InvalidLockRequest | LockBackendError | LockContended
 
 const fixedRandom = (n: number) =>
   Effect.provideService(Random.Random, { nextDoubleUnsafe: () => n, nextIntUnsafe: () => 0 })

@@ -6,9 +6,10 @@
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Console, Duration, Effect, Logger, Random, Schedule, Stdio } from "effect"
-import { type Lease, LockBackend, withLock } from "effect-lock"
+import { type Lease, LockBackend } from "effect-lock"
 import * as FileLock from "effect-lock/layers/File"
 import { obey } from "../support/children.ts"
+import { withWatchedLock } from "../support/watchedLock.ts"
 import { type Counter, counterOf } from "./counters.ts"
 
 /** Blocks the whole process, with its renewals and timers, as if it had been stopped. */
@@ -43,7 +44,7 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
     for (let round = 0; round < Number(rounds); round++) {
       // The work is not guarded: a paused process does not know that it lost the lock.
       yield* Effect.scoped(
-        Effect.flatMap(withLock("counter", options), (lease) => increment(counter, lease, when, ttl))
+        Effect.flatMap(withWatchedLock("counter", options), (lease) => increment(counter, lease, when, ttl))
       )
         .pipe(
           Effect.provideService(LockBackend, locks),

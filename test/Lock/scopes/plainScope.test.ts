@@ -1,6 +1,19 @@
 /** A loss in a plain scope: which work stops, who gets the error, and how long the lock is kept. */
 import { assert, describe, it } from "@effect/vitest"
-import { type Cause, Clock, Context, Duration, Effect, Exit, Fiber, FiberMap, Layer, RcMap, Scope, Stream } from "effect"
+import {
+  type Cause,
+  Clock,
+  Context,
+  Duration,
+  Effect,
+  Exit,
+  Fiber,
+  FiberMap,
+  Layer,
+  RcMap,
+  Scope,
+  Stream
+} from "effect"
 import { type Lease, Lock, LockBackend, type LockError, type LockOptions, Permits, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { Doubles } from "effect-lock/testing"
@@ -109,7 +122,8 @@ describe("the error of a loss", () => {
       const { provide } = yield* backend()
       let now = 0n
       const blocked = { ...yield* Clock.Clock, monotonicTimeNanosUnsafe: () => now }
-      const program = scoped(then(lock, Effect.sync(() => now = 60_000_000_000n)))
+      const ensured = flatMap(lock, (lease) => lease.ensure("20 seconds"))
+      const program = scoped(then(ensured, Effect.sync(() => now = 60_000_000_000n)))
       const { lines, result } = yield* logged(
         Effect.flip(Effect.provideService(provide(program), Clock.Clock, blocked))
       )

@@ -1,6 +1,6 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Fiber, Logger, Scope } from "effect"
-import { Lock, LockBackend, withLock } from "effect-lock"
+import { Lock, LockBackend } from "effect-lock"
 import * as Redis from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
 import { failureOf, granted, type Operations, tokenOf } from "../../support/backends/operations.ts"
@@ -10,6 +10,7 @@ import { closedPort } from "../../support/servers/closedPort.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { tcpAnswer } from "../../support/servers/tcpAnswer.ts"
 import { inTime, until } from "../../support/until.ts"
+import { withWatchedLock } from "../../support/watchedLock.ts"
 
 const short = { budget: Duration.millis(500) }
 
@@ -220,7 +221,7 @@ describe.skipIf(!isInstalled("redis-server"))("a network that drops everything",
       const { open, server } = yield* start()
       const locks = yield* open()
       const lost = yield* Effect.scoped(Effect.gen(function*() {
-        const lease = yield* Effect.eventually(withLock("k", { ttl: "1 second" }))
+        const lease = yield* Effect.eventually(withWatchedLock("k", { ttl: "1 second" }))
         yield* server.signal("SIGSTOP")
         return yield* inTime("the lease is lost", Effect.flip(lease.lost))
       })).pipe(Effect.provideService(LockBackend, locks.backend), Effect.provide(Logger.layer([])))

@@ -34,6 +34,7 @@ import { immediately } from "../../support/immediately.ts"
 import { logged } from "../../support/logged.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { inTime, until } from "../../support/until.ts"
+import { withWatchedLock } from "../../support/watchedLock.ts"
 
 const reasonOf = (error: LockBackendError) => `${error.reason._tag}: ${error.reason.detail}`
 const misconfigured = (error: LockBackendError, about: RegExp) => {
@@ -733,7 +734,7 @@ describe.skipIf(!isInstalled("redis-server"))("logs and traces", () => {
       const spans: Array<Tracer.NativeSpan> = []
       const backend = yield* Redis.make({ url: `redis://:${canary}@127.0.0.1:${server.port}` })
       yield* Effect.scoped(Effect.gen(function*() {
-        const lease = yield* Effect.eventually(withLock("k", { ttl: "1 second" }))
+        const lease = yield* Effect.eventually(withWatchedLock("k", { ttl: "1 second" }))
         yield* server.kill
         yield* Effect.timeout(Effect.flip(lease.lost), "2 minutes")
       })).pipe(

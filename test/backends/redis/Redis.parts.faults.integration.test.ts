@@ -10,6 +10,7 @@ import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { relay } from "../../support/servers/relay.ts"
 import { inTime, until } from "../../support/until.ts"
+import { watchLoss } from "../../support/watchedLock.ts"
 
 const one = { permits: 1, limit: 2 }
 const both = { permits: 2, limit: 2 }
@@ -87,6 +88,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis under faults", { c
       // It keeps the record of the lock alive, so the part has to end by itself.
       yield* others.acquire("stays", { part: one, ttl: Duration.minutes(5) })
       const lease = yield* patiently(on(cutOff)(Permits.make("k", 2, { ttl: "1 second" }).takeScoped(1)))
+      yield* watchLoss(lease)
       way.set({ withholdRequests: true, withholdReplies: true })
       yield* until(
         "another gets the permit",
@@ -113,6 +115,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis under faults", { c
       yield* pair.part
       // The new master knows of one part of the first two locks, and nothing of the others.
       const lost = yield* Effect.forEach(["k", "full", "free", "anew"], take)
+      yield* Effect.forEach(lost, watchLoss)
       yield* pair.crash
       const others = yield* open(pair.master().url)
       for (const key of ["full", "anew"]) yield* others.acquire("next", { key, part: one, ttl: Duration.minutes(5) })

@@ -17,6 +17,7 @@ import { redisCluster } from "../../support/servers/RedisCluster.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { relay } from "../../support/servers/relay.ts"
 import { inTime, until } from "../../support/until.ts"
+import { watchLoss, withWatchedLock } from "../../support/watchedLock.ts"
 import { patient } from "../redlock/masters.ts"
 
 type Service = LockBackend["Service"]
@@ -83,6 +84,7 @@ const holdBoth = Effect.fnUntraced(function*(
   yield* Effect.provide(before, services)
   const takeBoth = Effect.all([Lock.withLock("lock", options), Permits.make("permit", 2, options).takeScoped(1)])
   const leases = yield* Effect.provide(takeBoth, services)
+  yield* Effect.forEach(leases, watchLoss)
   // Effect's service reconnects only when a request needs the connection.
   const reconnect = Effect.ignore(inner.inspect({ key: "other", budget }))
   return {
@@ -250,7 +252,7 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
       const hang = Effect.andThen(hasBegun.open, mayEnd.await)
       const renew: Service["renew"] = (request) =>
         Effect.andThen(request.key === "first" ? hang : Effect.void, real.renew(request))
-      const first = Lock.withLock("first", { ...longLease, operationTimeout: "10 minutes" })
+      const first = withWatchedLock("first", { ...longLease, awaitRelease: false, operationTimeout: "10 minutes" })
       const { held, outcomes, untilBoth } = yield* holdBoth({ ...real, renew }, oftenRenewed, first)
       yield* Effect.addFinalizer(() => mayEnd.open)
       yield* pair.crash

@@ -5,17 +5,18 @@
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Console, Effect, Layer, Logger, Stdio } from "effect"
-import { LockBackend, withLock } from "effect-lock"
+import { LockBackend } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import { clientOf, locksOn, on } from "../../support/backends/sqlClients.ts"
 import { obey } from "../../support/children.ts"
+import { withWatchedLock } from "../../support/watchedLock.ts"
 
 const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   const stdio = yield* Stdio.Stdio
   const [location = "", kind = ""] = yield* stdio.args
   const client = yield* clientOf("postgres", location, 10_000)
   const backend = yield* locksOn(yield* clientOf("postgres", location, 0))
-  const lease = yield* Effect.provideService(withLock("k", { ttl: "1500 millis" }), LockBackend, backend)
+  const lease = yield* Effect.provideService(withWatchedLock("k", { ttl: "1500 millis" }), LockBackend, backend)
   const fenced = Sql.fenced(lease, { idleLimit: "1500 millis" })
   const stands = Effect.andThen(Console.log("stands"), next)
   const write = client`INSERT INTO notes (note) VALUES ('late')`

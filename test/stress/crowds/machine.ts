@@ -1,9 +1,10 @@
 /** A machine: the layer of a URL with its own connections. */
 import { Cause, Context, Effect, Exit, Layer, Logger, Option, type Scope } from "effect"
-import { Lock, LockBackend, withLock } from "effect-lock"
+import { Lock, LockBackend } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import type { Socket } from "node:net"
 import { relay } from "../../support/servers/relay.ts"
+import { withWatchedLock } from "../../support/watchedLock.ts"
 import type { Calls, HeldLock, Setup } from "./counts.ts"
 
 type Backend = LockBackend["Service"]
@@ -94,7 +95,7 @@ export const holdLock = (
 ): Effect.Effect<Effect.Effect<HeldLock, unknown>, unknown, Scope.Scope> =>
   Effect.map(
     // It renews often, so that renewals meet even a short crowd.
-    holder(withLock(key, { renewEvery: "1 second" })),
+    holder(withWatchedLock(key, { renewEvery: "1 second" })),
     (lease) =>
       Effect.gen(function*() {
         const taken = yield* other(Lock.guardIfAvailable(Effect.void, key))

@@ -7,15 +7,15 @@
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Console, Effect, Layer, Logger, Option, References, Stdio } from "effect"
-import { withLock } from "effect-lock"
 import * as FileLock from "effect-lock/layers/File"
 import { obey } from "../../support/children.ts"
+import { withWatchedLock } from "../../support/watchedLock.ts"
 
 const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   const stdio = yield* Stdio.Stdio
   const [directory = "", key = "", ttlMillis = "", blocking] = yield* stdio.args
   const hold = Effect.gen(function*() {
-    const lease = yield* withLock(key, { ttl: Number(ttlMillis), outageBudget: "4 minutes" })
+    const lease = yield* withWatchedLock(key, { ttl: Number(ttlMillis), outageBudget: "4 minutes" })
     yield* Console.log(`holds ${Option.getOrThrow(lease.fencingToken)} ${lease.ownerId}`)
     const order = yield* next
     if (order === "exit") return yield* Effect.sync(() => process.exit(0))

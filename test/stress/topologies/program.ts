@@ -5,7 +5,7 @@
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Console, Effect, Exit, Layer, Option, Random, References } from "effect"
-import { LockBackend, withLock } from "effect-lock"
+import { LockBackend } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import { Redis } from "ioredis"
 import { readFileSync } from "node:fs"
@@ -14,6 +14,7 @@ import * as Scripts from "../../../src/backends/redis/lua/lockScripts.ts"
 import { type CounterClient, counterClient } from "../../../src/cli/drill/counterClient.ts"
 import { hostTime } from "../../../src/cli/drill/time.ts"
 import { obey } from "../../support/children.ts"
+import { withWatchedLock } from "../../support/watchedLock.ts"
 import { changed, mutants } from "./mutants.ts"
 import { type Access, key, type Task } from "./task.ts"
 
@@ -38,13 +39,19 @@ const open = ({ options, passwordFile }: Access) => {
 
 /** Returns whether the write was accepted: the counter server may have seen a larger token. */
 const increment = ({ hold }: CounterClient, ttl: number, think: number) =>
-  Effect.scoped(Effect.gen(function*() {
-    const askedAt = hostTime()
-    const lease = yield* withLock(key, { ttl, wait: "10 minutes" })
-    const { guard, increment, isAccepted, writeLate } = yield* hold(askedAt, lease)
-    yield* Effect.catchTag(guard(increment(Effect.sleep(think))), "LockLost", () => writeLate)
-    return yield* isAccepted
-  }))
+  Effect.suspend(() => {
+    let wasAccepted = false
+    return Effect.scoped(Effect.gen(function*() {
+      const askedAt = hostTime()
+      const lease = yield* withWatchedLock(key, { ttl, wait: "10 minutes" })
+      const { guard, increment, isAccepted, writeLate } = yield* hold(askedAt, lease)
+      yield* Effect.catchTag(guard(increment(Effect.sleep(think))), "LockLost", () => writeLate)
+      return wasAccepted = yield* isAccepted
+    })).pipe(
+      // The write counts even if the release then finds the lock gone.
+      Effect.catchTag("LockLost", () => Effect.succeed(wasAccepted))
+    )
+  })
 
 const perform = (task: Task) =>
   Effect.gen(function*() {

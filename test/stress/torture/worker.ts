@@ -23,6 +23,7 @@ import * as Scope from "effect/Scope"
 import { type CounterClient, counterClient, type ReportedLease } from "../../../src/cli/drill/counterClient.ts"
 import { onLines } from "../../../src/cli/drill/protocol.ts"
 import { hostTime } from "../../../src/cli/drill/time.ts"
+import { watchLoss } from "../../support/watchedLock.ts"
 import { settableClock } from "../../support/wrongClocks.ts"
 import type { Order, WorkerSetup } from "./messages.ts"
 import { backendOf, flawed } from "./workerBackend.ts"
@@ -45,6 +46,7 @@ const options: LockOptions & { readonly ttl: number } = {
 
 const use = Effect.fnUntraced(
   function*({ hold }: CounterClient, askedAt: number, lease: Lease, terms: Terms) {
+    yield* watchLoss(lease)
     const { cooldown, lasts, name: key = lease.key, stopping } = terms
     const { fencingToken, remaining } = lease
     const reported: ReportedLease = { key, fencingToken, remaining, guard: (work) => lease.guard(work) }
@@ -59,7 +61,8 @@ const use = Effect.fnUntraced(
     const stopped = stopping === undefined ? work : Effect.ensuring(work, stopping)
     yield* Effect.catchTag(guard(stopped), "LockLost", () => writeLate)
     return id
-  }
+  },
+  Effect.scoped
 )
 
 const think = Effect.flatMap(Random.nextIntBetween(2, 25), Effect.sleep)

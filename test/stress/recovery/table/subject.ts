@@ -11,6 +11,7 @@ import { readFileSync } from "node:fs"
 import { setDefaultCACertificates } from "node:tls"
 import { operationsWith } from "../../../support/backends/operations.ts"
 import { obey } from "../../../support/children.ts"
+import { withWatchedLock } from "../../../support/watchedLock.ts"
 import { type Event, type Failure, type Role, roles, type Settings, type Subject } from "./protocol.ts"
 import { layerWithSource } from "./sources.ts"
 
@@ -47,7 +48,7 @@ const ended = (role: Role | "layer") =>
   Effect.catchCause((cause) => Effect.sync(() => print({ _tag: "Ended", role, failure: failureOf(cause) })))
 
 const holdAndWatchRenewals = Effect.gen(function*() {
-  const lease = yield* Lock.withLock(keyOf("holder"), { ttl })
+  const lease = yield* withWatchedLock(keyOf("holder"), { ttl })
   for (let before = yield* lease.remaining;;) {
     yield* Effect.sleep("500 millis")
     const remaining = yield* lease.remaining
