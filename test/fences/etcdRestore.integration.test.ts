@@ -13,7 +13,8 @@ describe.skipIf(!isInstalled("etcd"))("the fence behind an etcd that was restore
       const restore = yield* keepEtcd(server)
       const lease = Effect.gen(function*() {
         const { backend: service } = yield* backend({ endpoints: [server.url] })
-        return yield* Effect.provideService(withLock("k", { ttl: "1 hour" }), LockBackend, service)
+        // The restore loses the first lock, whose awaited release would fail the test's scope.
+        return yield* Effect.provideService(withLock("k", { ttl: "1 hour", awaitRelease: false }), LockBackend, service)
       })
       const before = yield* lease
       yield* restore
