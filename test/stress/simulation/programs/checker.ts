@@ -49,15 +49,18 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
       lostAt(each) < (each.closingAt ?? each.until) - tick
     ).map(nameOf),
 
-  "a loss is logged, with a warning if the work continues": ({ holdings }) =>
+  "a loss is logged, with a warning if the work continues": ({ holdings, works }) =>
     holdings.filter((holding) => {
-      const { guards, isWatched, loss, until } = holding
+      const { guards, isWatched, loss } = holding
       if (loss === undefined) return false
       if (loss.line === undefined) return true
       const { at, text } = loss.line
       const hasWarning = /goes on without the lock.*Lock\.stopOnLoss/.test(text)
       if (isWatched || guards.some(({ from, until }) => from < at && at < until)) return hasWarning
-      return !hasWarning && at < until && !guards.some(({ from, until }) => from <= at && at <= until)
+      const goesOn = works.some((work) =>
+        work.holdings.includes(holding) && work.from <= at && work.stoppedAt > at + tick
+      )
+      return !hasWarning && goesOn && !guards.some(({ from, until }) => from <= at && at <= until)
     }).map(nameOf),
 
   "a lease ends at its maxHold, at its ttl without renewals, and soon after it is broken": (history) =>
@@ -190,7 +193,14 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
         wanted[what === "any" ? "every" : "some"]((key) =>
           waitsForItself(call, (own) => own.key === key && counts(own), (own) => own.key === key && frees(own))
         )
-      if (outcome === "Self") return !isStuck(keys, () => true, (own) => outlasts(own, until))
+      // The lock of a plain scope around the call may count too.
+      const isNested = (key: string) =>
+        waitOf(call) === Infinity &&
+        call.own.ofFiber.some((own) =>
+          own.key === key && own.part === whole && isOpenEnded(own) && outlasts(own, until - tick)
+        )
+      const isOwn = (key: string) => isNested(key) || isStuck([key], () => true, (own) => outlasts(own, until))
+      if (outcome === "Self") return !keys[what === "any" ? "every" : "some"](isOwn)
       // It learns of a later key when it gets there.
       return isStuck(what === "any" ? keys : keys.slice(0, 1), (own) => lostAt(own) > from, () => true) &&
         (call.ask.isPromise ? until > from + holderMayEnd + tick : outcome === "granted" || until > from)
@@ -335,7 +345,8 @@ const claimsBeside = (history: History, call: Call): ReadonlyArray<Claim> => {
   const ttl = maxTtl(history)
   const held = history.holdings.filter((each) => each.call !== call).map((holding) => {
     const { call, from, hasWorked, key, part } = holding
-    const until = holding.isWatched ? holding.until : Math.min(holding.until, lostAt(holding))
+    // A plain scope keeps a lost lock until it closes, for at most one more ttl.
+    const until = holding.isWatched ? holding.until : Math.min(holding.until, lostAt(holding) + call.options.ttl)
     // Several keys are released one after the other.
     const isDelayed = call.ask.what === "all" && isHampered(history, { ...call, from: until, until: until + ttl })
     const delay = isDelayed ? 2 * timeoutOf(call) * (call.ask.keys.length - 1) : 0
