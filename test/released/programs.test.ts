@@ -30,9 +30,23 @@ const newIn = (blocks: ReadonlyArray<CodeBlock>, readme: string) => {
   return { firsts: isNew([first.program, first.start]) ? [first] : [], others: others.filter(isNew).flat() }
 }
 
+/** The steps of docs/upgrading.md that a saved program needs. */
+const upgradeSteps: Readonly<Record<string, readonly [find: string, replace: string]>> = {
+  // It lets its work go on after a loss on purpose.
+  "0.16/examples/late-transaction/bank.ts": [
+    "  const before = ",
+    "  yield* Effect.forkScoped(lease.lost, { startImmediately: true })\n  const before = "
+  ]
+}
+
+const upgraded = (block: CodeBlock): CodeBlock => {
+  const step = upgradeSteps[block.file]
+  return step === undefined ? block : { ...block, code: block.code.replace(...step) }
+}
+
 newIn(programsOf(path.join(import.meta.dirname, "../..")), "README.md")
 const [version, folder] = latest
-const { firsts, others } = newIn(frozenIn(folder), `${version}/README.md`)
+const { firsts, others } = newIn(frozenIn(folder).map(upgraded), `${version}/README.md`)
 
 const assertNone = (complaints: ReadonlyArray<string>) => {
   const broken = complaints.map((each) => `Programs written for ${each.replace("/", " no longer compile or run: ")}`)
