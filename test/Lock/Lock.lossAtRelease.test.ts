@@ -72,7 +72,8 @@ describe("a call whose release finds the lock gone fails with LockLost", () => {
       )
       const errorOf = (call: () => Promise<unknown>) => Effect.promise(() => call().catch((error: unknown) => error))
       const { break: breakLock, inspect } = Lock.on(real)
-      const theft = () => Effect.runPromise(flatMap(inspect("k"), ([held]) => breakLock("k", held!.ownerId, { now: true })))
+      const theft = () =>
+        Effect.runPromise(flatMap(inspect("k"), ([held]) => breakLock("k", held!.ownerId, { now: true })))
       assertGone(yield* errorOf(() => locks.withLock("k", theft)))
       assertGone(yield* errorOf(() => locks.withLock(["j", "k"], theft)))
       assertGone(yield* errorOf(() => acquire(locks, "k").then((handle) => theft().then(handle.release))))

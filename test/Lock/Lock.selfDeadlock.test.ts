@@ -157,7 +157,10 @@ describe("the warning of a caller that waits for itself", () => {
   it.effect("a caller for any of its own keys is not warned of in its first 5 seconds, nor if it has a limit", () =>
     Effect.gen(function*() {
       const any = (options?: Lock.AnyOptions) =>
-        Effect.andThen(Effect.withSpan(Lock.withLocks(["j", "k"]), "take"), Effect.scoped(Lock.withLockOfAny(["j", "k"], options)))
+        Effect.andThen(
+          Effect.withSpan(Lock.withLocks(["j", "k"]), "take"),
+          Effect.scoped(Lock.withLockOfAny(["j", "k"], options))
+        )
       yield* TestClock.adjust("1 minute")
       assert.deepStrictEqual(yield* after(4, any()), { end: "waits", warnings: 0 })
       assert.deepStrictEqual(yield* after(60, any({ wait: "1 hour" })), { end: "waits", warnings: 0 })
