@@ -79,19 +79,40 @@ describe("the script that locks itself", { concurrent: true }, () => {
     }))
 })
 
-it.live.skipIf(!isInstalled("bash"))(
-  "the page's backup waits for its writer, so it needs no grace period",
-  () =>
+describe.skipIf(!isInstalled("bash"))("the page's advice for background processes", { concurrent: true }, () => {
+  const backup = /```sh\n([^`]*^exec 3> [^`]+)/m.exec(page)![1]
+
+  it.live("the backup waits for its writer, so it needs no grace period", () =>
     Effect.gen(function*() {
-      const script = /^exec 3> [^`]+/m.exec(page)![0]
       const { options } = yield* scriptFolder(
-        `pg_dump() { echo dump; }; gzip() { cat; sleep 0.2; echo end; }\n${script}`
+        `pg_dump() { echo dump; }; gzip() { cat; sleep 0.2; echo end; }\n${backup}`
       )
       const { code, stderr } = yield* run(["run", "--grace", "0", "backup", "--", "bash", "job.sh"], options)
       assert.deepStrictEqual([code, stderr], [0, ""])
       assert.strictEqual(readFileSync(`${options.cwd}/dump.gz`, "utf8"), "dump\nend\n")
-    })
-)
+    }))
+
+  it.live("the backup fails if its dump fails", () =>
+    Effect.gen(function*() {
+      const { options } = yield* scriptFolder(`pg_dump() { return 3; }\n${backup}`)
+      assert.strictEqual((yield* run(["run", "backup", "--", "bash", "job.sh"], options)).code, 3)
+    }))
+
+  it.live.skipIf(!isInstalled("setsid"))(
+    "a server outlives a script that logs through tee",
+    () =>
+      Effect.gen(function*() {
+        const line = /^\| A server that must keep running \|.*?`(setsid.*?)`/m.exec(page)![1]!
+        const { finish, journal, options } = yield* scriptFolder(
+          `exec > >(tee log) 2>&1\n${line.replace("server", "writer")}\nuntil [ -s journal ]; do sleep 0.05; done`
+        )
+        const { code, stderr } = yield* run(["run", "deploy", "--", "bash", "job.sh"], options)
+        assert.deepStrictEqual([code, stderr], [0, ""])
+        finish()
+        yield* until("the server has finished", () => journal().at(-1) === "finished")
+      })
+  )
+})
 
 describe("a command that uses Effect's ChildProcess", { concurrent: true }, () => {
   const option = /Effect's `ChildProcess`.*Pass `(.+?)`/.exec(page)?.[1]
