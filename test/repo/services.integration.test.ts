@@ -50,7 +50,9 @@ const service = (file: string, env: Readonly<Record<string, string>>) =>
 
 const bank = (file: string) =>
   Effect.gen(function*() {
-    const [redis, folder] = [yield* redisServer(), yield* temporaryFolder("accounts", tmpdir())]
+    // A kill of this server loses no write, so the services need not wait for the restart guard.
+    const redis = yield* redisServer("--appendonly", "yes", "--appendfsync", "no")
+    const folder = yield* temporaryFolder("accounts", tmpdir())
     const start = (WAIT_MILLIS: string) => service(file, { REDIS_URL: redis.url, ACCOUNTS: folder, WAIT_MILLIS })
     const [patient, hasty] = yield* Effect.all([start("600000"), start("200")], { concurrency: 2 })
     const fileOf = (account: number) => path.join(folder, `account-${account}`)

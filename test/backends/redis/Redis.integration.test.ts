@@ -85,7 +85,7 @@ describe.skipIf(!isInstalled("redis-server"))("fencing tokens", () => {
   it.live("tokens keep growing after the server loses all data", () =>
     Effect.gen(function*() {
       const { open, server } = yield* start()
-      const locks = yield* open()
+      const locks = yield* open({ restartGuard: false })
       const first = tokenOf(yield* locks.acquire("a"))
       yield* server.kill
       yield* server.start

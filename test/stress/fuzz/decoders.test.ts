@@ -206,6 +206,7 @@ describe("redis: replies to scripts", () => {
     const self = {
       ...server,
       check: new EvictionCheck(given, true),
+      restartGuard: undefined,
       inbox: undefined,
       reservations: new Reservations(server),
       scope: Scope.makeUnsafe()

@@ -21,8 +21,8 @@ import { type Access, key, type Task } from "./task.ts"
 // Longer than the first lease of a woken waiter, so the holder must renew it.
 const longHold = 2500
 
-const open = ({ options, passwordFile }: Access) => {
-  if (passwordFile === undefined) return RedisLock.make({ options })
+const open = ({ options, passwordFile, restartGuard }: Access) => {
+  if (passwordFile === undefined) return RedisLock.make({ options, restartGuard })
   const password = () => readFileSync(passwordFile, "utf8")
   const client = new Redis({ ...options, password: password(), replyMapping: "legacy" })
   const poll = () => {

@@ -18,6 +18,8 @@ export interface Access {
   readonly options: RedisOptions
   /** A file with the password, which changes. The program's own client reads it before each connection. */
   readonly passwordFile?: string
+  /** Off where the server loses writes, so that holders can overlap and the fence is put to the test. */
+  readonly restartGuard?: boolean
 }
 
 export const key = "counter"

@@ -41,6 +41,8 @@ export interface Deployment {
 const host = "127.0.0.1"
 const to = (port: number): Access => ({ options: { host, port } })
 
+const unguarded = (port: number): Access => ({ ...to(port), restartGuard: false })
+
 const between = ({ random }: Progress, from: number, to: number) => Math.round(from + random() * (to - from))
 
 /** Again and again while they work, at moments that the seed decides. */
@@ -119,7 +121,7 @@ const crash: Topology = {
         yield* balancer.route(() => (progress.random() < 0.4 ? pair.replica() : pair.master()).port)
         yield* sendCommand(pair.master().port, "CLIENT KILL TYPE pubsub")
       })
-      return { accessOf: () => to(balancer.port), events: often(progress, 2, event), lossWindows }
+      return { accessOf: () => unguarded(balancer.port), events: often(progress, 2, event), lossWindows }
     })
 }
 
@@ -278,7 +280,7 @@ const forgetful: Topology = {
         yield* server.start
       })
       return {
-        accessOf: () => to(server.port),
+        accessOf: () => unguarded(server.port),
         events: often(progress, 2, lossWindow(lossWindows, restart)),
         lossWindows
       }

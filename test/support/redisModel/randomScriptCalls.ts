@@ -92,6 +92,8 @@ export const listener = () => {
         if (!times.has(time)) times.set(time, `time ${times.size}`)
         return times.get(time)!
       })
+      // A token counter expires two days after its last write, which is a different time on each server.
+      .replace(/"\d{13}"/g, "expiry")
       // The record of parts lives a millisecond longer than the longest of them.
       .replace(/(?<![\w"|])\d{5,8}(?!\w)/g, (pttl) => `about ${Math.ceil((Number(pttl) - 1) / 100_000)}`)
 }

@@ -1,5 +1,5 @@
 /**
- * The states and reply codes that the Lua scripts share with their callers.
+ * The states, reply codes and limits that the Lua scripts share with their callers.
  */
 
 /** The state in a lock's record. These letters are stored in Redis, where other library versions read them too. */
@@ -26,7 +26,9 @@ export const AcquireReply = {
   /** The script stopped after skipping `maxSkipped` dead waiters in the queue, so the caller must send it again. */
   moreWaiters: 2,
   /** The script did nothing, because a waiter outside the queue has a reservation. See `waiting/reservations.ts`. */
-  reserved: 3
+  reserved: 3,
+  /** The script did nothing, because the server lacks the write that the attempt expects. See `restartGuard.ts`. */
+  witnessLost: 4
 } as const
 
 /** The reply to a renewal. `taken`: another owner holds the lock. `gone`: the lease expired or was ended by force. */
@@ -43,6 +45,9 @@ export const BreakReply = { notHeld: 0, draining: 1, freed: 2, freedWithMoreWait
 
 /** The reply of `wakeNext`. */
 export const WakeNextReply = { done: 0, moreWaiters: 1 } as const
+
+/** The ttl of the token counter. It must outlive any lease, which lasts at most 24 hours without a renewal. */
+export const counterTtl = 48 * 60 * 60 * 1000
 
 /** What PTTL replies for a key that does not exist. */
 export const noSuchKey = -2

@@ -62,7 +62,7 @@ describe.skipIf(!isInstalled("redis-server"))("a failover by Sentinel", { concur
   it.live("a lock that was not replicated is lost at its next renewal, and the next token is larger", () =>
     Effect.gen(function*() {
       const { master, options, replication, visitor } = yield* startPair
-      const locks = operations(yield* Redis.make({ options }))
+      const locks = operations(yield* Redis.make({ options, restartGuard: false }))
       // The last writes are lost with the master.
       yield* replication.set({ loseReplies: true })
       const first = yield* locks.acquire("a")

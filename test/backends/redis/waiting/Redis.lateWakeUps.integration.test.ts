@@ -398,8 +398,8 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
     const { open: direct, server, visitor } = yield* start()
     const balancer = yield* redisBalancer(() => server.port)
     const client = yield* usersClient(balancer.port)
-    // acceptEviction keeps the layer from sending anything before an attempt, also after a reconnect.
-    const locks = operations(yield* RedisLock.make({ client, acceptEviction: true }))
+    // These options keep the layer from sending anything before an attempt, also after a reconnect.
+    const locks = operations(yield* RedisLock.make({ client, acceptEviction: true, restartGuard: false }))
     const warm = yield* locks.acquire("warm", { key: "warm" })
     yield* locks.release("warm", warm.handle, { key: "warm" })
     return { balancer, locks, visitor, other: yield* direct() }
