@@ -6,7 +6,7 @@ import * as path from "node:path"
 import { etcdServer } from "../../test/support/servers/EtcdServer.ts"
 import { GcsServer } from "../../test/support/servers/GcsServer.ts"
 import { kubernetesServer } from "../../test/support/servers/KubernetesServer.ts"
-import { memcachedServer } from "../../test/support/servers/MemcachedServer.ts"
+import { evictingMemcachedServer } from "../../test/support/servers/MemcachedServer.ts"
 import { postgresProgram, postgresServer } from "../../test/support/servers/PostgresServer.ts"
 import { redisServer } from "../../test/support/servers/RedisServer.ts"
 import { isInstalled } from "../../test/support/servers/ServerProcess.ts"
@@ -78,7 +78,7 @@ const kinds: ReadonlyArray<Kind> = [
     waits: "polling",
     module: "contestants/memcached.ts",
     program: "memcached",
-    location: Effect.map(memcachedServer(), ({ port }) => ({ port }))
+    location: Effect.map(evictingMemcachedServer(), ({ port }) => ({ port }))
   },
   {
     name: "Cloud Storage",

@@ -1,5 +1,5 @@
 import { Effect } from "effect"
-import { memcachedServer } from "../../test/support/servers/MemcachedServer.ts"
+import { evictingMemcachedServer } from "../../test/support/servers/MemcachedServer.ts"
 import { atDistance } from "../harness/distance.ts"
 import { roundsTable } from "./rounds.ts"
 import { entries, measured, sliced, type Suite } from "./Suite.ts"
@@ -9,7 +9,7 @@ export const memcached: Suite = {
   programs: ["memcached"],
   run: (effort, log) =>
     Effect.gen(function*() {
-      const { port } = yield* memcachedServer()
+      const { port } = yield* evictingMemcachedServer()
       const location = yield* atDistance({ port })
       return yield* Effect.promise(async () => {
         const all = await entries("floors/memcached.ts", "contestants/memcached.ts", "peers/memcached.ts")

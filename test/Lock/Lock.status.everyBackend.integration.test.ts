@@ -5,25 +5,25 @@ import { Lock, LockBackend, Status } from "effect-lock"
 import * as Memcached from "effect-lock/layers/Memcached"
 import { operations } from "../support/backends/redisLocks.ts"
 import { backendsAndStores, type BackendUnderTest, isMissing } from "../support/everyBackend.ts"
-import { memcachedServer } from "../support/servers/MemcachedServer.ts"
+import { evictingMemcachedServer } from "../support/servers/MemcachedServer.ts"
 
 const budget = Duration.minutes(1)
 // The most that Redlock allows.
 const ttl = Duration.minutes(5)
 const codec = Schema.fromJsonString(Schema.toCodecJson(Status.Status))
 
-// Such a server keeps a drain in a separate item.
-const withoutEviction: BackendUnderTest = {
+// Such a server keeps a drain in the lock's own item.
+const evicting: BackendUnderTest = {
   ...backendsAndStores.find(({ name }) => name === "memcached")!,
-  name: "memcached that evicts nothing",
+  name: "memcached that evicts",
   start: Effect.map(
-    memcachedServer("-M"),
-    ({ port }) => (namespace) => Memcached.make({ host: "127.0.0.1", port, namespace })
+    evictingMemcachedServer(),
+    ({ port }) => (namespace) => Memcached.make({ host: "127.0.0.1", port, namespace, acceptEviction: true })
   )
 }
 
 describe("the status on every backend", () => {
-  for (const backend of [...backendsAndStores, withoutEviction]) {
+  for (const backend of [...backendsAndStores, evicting]) {
     it.live.skipIf(isMissing(backend))(
       `the status on ${backend.name} shows holders, and any drain, cooldown and permits`,
       () =>

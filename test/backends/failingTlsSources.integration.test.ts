@@ -125,7 +125,7 @@ const memcached = oncePerFile(Effect.gen(function*() {
   const tls = ["-Z", "-o", `ssl_chain_cert=${cert},ssl_key=${key}`]
   return yield* serverProcess({
     name: "memcached",
-    command: ({ port }) => ["memcached", "-u", "nobody", "-l", host, "-p", String(port), "-U", "0", ...tls],
+    command: ({ port }) => ["memcached", "-u", "nobody", "-l", host, "-p", String(port), "-U", "0", "-M", ...tls],
     answers: (port) =>
       Effect.scoped(Effect.isSuccess(Effect.flatMap(Memcached.make({ host, port, tls: good }), inspect)))
   })

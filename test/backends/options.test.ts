@@ -109,14 +109,14 @@ describe("an unknown option", () => {
       "redlock",
       Redlock.make,
       { nodes: ["redis://127.0.0.1:1", "redis://127.0.0.1:2", "redis://127.0.0.1:3"] },
-      "nodes, namespace, maxTtl, restartGuard, perNodeTimeout, drift, connections, defaults"
+      "nodes, namespace, maxTtl, restartGuard, acceptEviction, perNodeTimeout, drift, connections, defaults"
     ],
     ["etcd", Etcd.make, { endpoints }, "endpoints, auth, namespace, connections, defaults"],
     [
       "memcached",
       Memcached.make,
       { host: "127.0.0.1" },
-      "url, host, port, path, auth, tls, namespace, connections, defaults"
+      "url, host, port, path, auth, tls, acceptEviction, namespace, connections, defaults"
     ],
     [
       "gcs",

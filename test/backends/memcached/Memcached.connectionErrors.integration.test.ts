@@ -63,7 +63,7 @@ describe("connection errors of Memcached", { concurrent: true }, () => {
       Effect.gen(function*() {
         const address = yield* at
         const { host, port } = address
-        assert.strictEqual(yield* outcomeOf(Memcached.make({ host, port }), address), expected)
+        assert.strictEqual(yield* outcomeOf(Memcached.make({ host, port, acceptEviction: true }), address), expected)
       })
   )
 
@@ -85,7 +85,7 @@ describe("errors that have a property line, as on Bun", () => {
         )
         const address = yield* at
         const { host, port } = address
-        assert.strictEqual(yield* outcomeOf(Memcached.make({ host, port }), address), expected)
+        assert.strictEqual(yield* outcomeOf(Memcached.make({ host, port, acceptEviction: true }), address), expected)
       })
   )
 })

@@ -1,13 +1,13 @@
 import { Duration, Effect } from "effect"
 import * as Memcached from "effect-lock/layers/Memcached"
 import { BackendLaws } from "effect-lock/testing"
-import { memcachedServer } from "../../support/servers/MemcachedServer.ts"
+import { evictingMemcachedServer, memcachedServer } from "../../support/servers/MemcachedServer.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { testLaws } from "../../support/testLaws.ts"
 
-const environment = (port: number) => {
-  const backend = (namespace: string) => Memcached.make({ host: "127.0.0.1", port, namespace })
+const environment = (port: number, acceptEviction: boolean) => {
+  const backend = (namespace: string) => Memcached.make({ host: "127.0.0.1", port, namespace, acceptEviction })
   return Effect.gen(function*() {
     return BackendLaws.LawEnvironment.make({
       first: yield* backend("laws"),
@@ -22,16 +22,21 @@ const environment = (port: number) => {
   })
 }
 
-const start = (...args: ReadonlyArray<string>) =>
-  Effect.flatMap(oncePerFile(memcachedServer(...args)), ({ port }) => environment(port))
+const start = ({ evicts }: { readonly evicts: boolean }) =>
+  Effect.flatMap(
+    oncePerFile(evicts ? evictingMemcachedServer() : memcachedServer()),
+    ({ port }) => environment(port, evicts)
+  )
 
-await testLaws.skipIf(!isInstalled("memcached"))("Memcached keeps the laws", start(), { concurrent: true })
+await testLaws.skipIf(!isInstalled("memcached"))("Memcached keeps the laws", start({ evicts: false }), {
+  concurrent: true
+})
 
 // The layer sends other commands to such a server. The laws that wait for expiry would show nothing new.
 const laws = BackendLaws.portLaws.filter(({ id }) => !/^expiry|^renewal|ttl|never-takes|late|takeover/.test(id))
 await testLaws.skipIf(!isInstalled("memcached"))(
-  "Memcached keeps the laws on a server that does not evict",
-  start("-M"),
+  "Memcached keeps the laws on a server that evicts",
+  start({ evicts: true }),
   {
     concurrent: true,
     laws

@@ -1,8 +1,9 @@
 /** Services that speak Redis, played by a real server behind a relay that changes its scripts or its INFO. */
 import { NodeRedis } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Layer, Result, Stream } from "effect"
+import { Effect, Layer, Stream } from "effect"
 import { Lock, type LockBackend } from "effect-lock"
+import * as FromUrl from "effect-lock/fromUrl"
 import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import * as Redis from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
@@ -10,7 +11,6 @@ import { Cluster } from "ioredis"
 import { type AddressInfo, connect, createServer } from "node:net"
 import { failureOf } from "../../support/backends/operations.ts"
 import { budget, isInstalled, operations, recordWakeUps, start } from "../../support/backends/redisLocks.ts"
-import { logged } from "../../support/logged.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { commandIn } from "../../support/servers/respServer.ts"
 import { startNode } from "../../support/servers/singleNodeCluster.ts"
@@ -63,36 +63,36 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a server that hides it
     return yield* behind(port, { reply: (text) => text.replaceAll("\nmaxmemory:", "\nundefined:") })
   })
 
-  /** The warnings of two builds of the layer, each of which must grant a lock. */
-  const warningsOf = <E>(layer: Layer.Layer<LockBackend, E>) =>
-    Effect.map(
-      logged(Effect.repeat(Effect.provide(Lock.guard(Effect.void, "k", patient), layer), { times: 1 })),
-      ({ lines, result }) => {
-        assert.isTrue(Result.isSuccess(result))
-        return lines.filter((line) => line.includes("evict"))
-      }
-    )
+  /** `granted`, or the error's message. */
+  const outcomeOn = <E extends Error>(layer: Layer.Layer<LockBackend, E>) =>
+    Effect.match(Effect.provide(Lock.guard(Effect.void, "k", patient), layer), {
+      onSuccess: () => "granted",
+      onFailure: ({ message }) => message
+    })
 
-  it.live("the layer warns once of its eviction policy, unless that is accepted", () =>
+  it.live("the layer refuses its eviction policy, unless that is accepted", () =>
     Effect.gen(function*() {
       const url = yield* hiding("volatile-lru")
-      const [warning, ...more] = yield* warningsOf(Redis.layer({ url }))
-      assert.match(warning ?? "", /may evict locks.*volatile-lru.*noeviction.*acceptEviction/)
-      assert.deepStrictEqual([more, yield* warningsOf(Redis.layer({ url, acceptEviction: true }))], [[], []])
+      assert.match(yield* outcomeOn(Redis.layer({ url })), /Misconfigured.*volatile-lru.*noeviction.*acceptEviction/)
+      assert.strictEqual(yield* outcomeOn(Redis.layer({ url, acceptEviction: true })), "granted")
     }))
 
-  it.live("Redlock warns once too, and such masters vote", () =>
+  it.live("Redlock refuses such masters too, unless the error's advice is followed", () =>
     Effect.gen(function*() {
       const nodes = yield* Effect.replicateEffect(hiding("allkeys-lru"), 3)
-      const warnings = yield* warningsOf(Redlock.layer({ nodes, restartGuard: false, perNodeTimeout: "10 seconds" }))
-      assert.lengthOf(warnings, 1)
-      assert.match(warnings[0]!, /may evict locks.*allkeys-lru.*every master/)
+      const options = { nodes, restartGuard: false, perNodeTimeout: "10 seconds" } as const
+      const refusal = yield* outcomeOn(Redlock.layer(options))
+      assert.match(refusal, /Misconfigured.*allkeys-lru.*noeviction.*\?acceptEviction=true/)
+      assert.strictEqual(yield* outcomeOn(Redlock.layer({ ...options, acceptEviction: true })), "granted")
+      const hosts = nodes.map((node) => new URL(node).host)
+      const url = `redlock://${hosts}?restartGuard=false&perNodeTimeout=10s&acceptEviction=true` as const
+      assert.strictEqual(yield* outcomeOn(FromUrl.layer(url)), "granted")
     }))
 
-  it.live("there is no warning with noeviction, or if the server says that it has no limit", () =>
+  it.live("it is accepted with noeviction, as is a server that says that it has no limit", () =>
     Effect.gen(function*() {
       for (const url of [yield* hiding("noeviction"), (yield* redisServer("--maxmemory-policy", "allkeys-lru")).url]) {
-        assert.deepStrictEqual(yield* warningsOf(Redis.layer({ url })), [])
+        assert.strictEqual(yield* outcomeOn(Redis.layer({ url })), "granted")
       }
     }))
 })

@@ -79,7 +79,7 @@ const redlock: Store = Effect.fnUntraced(function*(time) {
 
 const memcached: Store = Effect.fnUntraced(function*(time) {
   const { environment } = yield* virtualClock(time, { stopsMonotonic: true })
-  const { port } = yield* memcachedServerIn(environment, "-t", "1")
+  const { port } = yield* memcachedServerIn(environment, "-M", "-t", "1")
   // Memcached updates its clock in its main thread, which a new connection wakes. The second waits for that update.
   const tick = Effect.replicateEffect(tcpAnswer(port, "version\r\n", 600_000), 2)
   let tickedAt = 0

@@ -3,9 +3,13 @@ import { Effect } from "effect"
 import { serverProcess } from "./ServerProcess.ts"
 import { tcpAnswer } from "./tcpAnswer.ts"
 
-export const memcachedServer = (...args: ReadonlyArray<string>) => memcachedServerIn({}, ...args)
+/** Set up as the manual says: it evicts nothing. */
+export const memcachedServer = (...args: ReadonlyArray<string>) => memcachedServerIn({}, "-M", ...args)
 
-/** With these variables in its environment. */
+/** With memcached's own default, which the layer refuses without `acceptEviction`. */
+export const evictingMemcachedServer = (...args: ReadonlyArray<string>) => memcachedServerIn({}, ...args)
+
+/** With these variables in its environment, and only these arguments. */
 export const memcachedServerIn = (env: Readonly<Record<string, string>>, ...args: ReadonlyArray<string>) =>
   serverProcess({
     name: "memcached",

@@ -6,6 +6,9 @@
 /** Ends any advice to use another server, bucket, directory, prefix or namespace. */
 export const inAllProcesses = "in all processes together"
 
+/** The option that keeps the locks on a server that evicts. */
+export const acceptEvictionOption = "acceptEviction: true (in a URL: ?acceptEviction=true)"
+
 /**
  * The advice for a missing table, bucket or container. It may be missing only because this process looks elsewhere, so
  * the `settings` that locate it come before its `creation`.

@@ -72,8 +72,11 @@ const between = <E>(begin: Effect.Effect<unknown, E>, end: Effect.Effect<unknown
 // Redis
 // -----------------------------------------------------------------------------
 
+// With `everysec`, Redis postpones its writes while the disk is slow, and a kill would lose them.
+const appendOnly = ["--appendonly", "yes", "--appendfsync", "no"]
+
 const durableRedis = (...args: ReadonlyArray<string>) =>
-  redisServer("--appendonly", "yes", "--user", user, "on", `>${secret}`, "~*", "&*", "+@all", ...args)
+  redisServer(...appendOnly, "--user", user, "on", `>${secret}`, "~*", "&*", "+@all", ...args)
 
 const redisFaults = (servers: ReadonlyArray<ServerProcess>) => {
   const send = (command: string) =>
@@ -243,7 +246,7 @@ const memcached: Backend = {
       name: "memcached",
       command: ({ directory, port }) => {
         writeFileSync(path.join(directory, "users"), `${user}:${password}\n`)
-        return ["memcached", "-u", "root", "-l", "127.0.0.1", "-p", String(port), "-U", "0", "-Y", "users"]
+        return ["memcached", "-u", "root", "-l", "127.0.0.1", "-p", String(port), "-U", "0", "-M", "-Y", "users"]
       },
       answers: (port) => Effect.map(tcpAnswer(port, "version\r\n"), (reply) => reply !== "")
     })
