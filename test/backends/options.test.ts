@@ -103,7 +103,7 @@ describe("an unknown option", () => {
       "redis",
       Redis.make,
       { url: "redis://127.0.0.1:1" },
-      "url, options, client, namespace, acceptEviction, alsoLock, connections, defaults"
+      "url, options, client, namespace, acceptEviction, restartGuard, alsoLock, connections, defaults"
     ],
     [
       "redlock",

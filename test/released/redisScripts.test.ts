@@ -8,6 +8,7 @@ import type * as Redis from "effect-lock/layers/Redis"
 import { createRequire } from "node:module"
 import * as path from "node:path"
 import { pathToFileURL } from "node:url"
+import { AcquireReply } from "../../src/backends/redis/lua/protocol.ts"
 import { isInstalled, visitor } from "../support/backends/redisLocks.ts"
 import {
   callOf,
@@ -56,6 +57,13 @@ const scriptsOf = Effect.fnUntraced(function*(folder: string) {
   return { ...presentTexts, ...Object.fromEntries(names.map((name, index) => [name, texts[index]!])) }
 })
 
+// Only the process that has sent a script reads its reply, so this version may end a refusal with the counter's expiry.
+const withoutWitness = (reply: unknown): unknown => {
+  if (!Array.isArray(reply) || reply[0] !== AcquireReply.refused) return reply
+  const [verdict, remaining, record, hasNoSubscriber, firstExpiry = -1] = reply
+  return [verdict, remaining, record, hasNoSubscriber, firstExpiry]
+}
+
 /** Runs the sequence on a new server. Returns its replies, then its messages, then the records that it has left. */
 const transcript = Effect.fnUntraced(function*(withParts: boolean, textsForStep: () => ScriptTexts) {
   const { port } = yield* redisServer()
@@ -75,7 +83,7 @@ const transcript = Effect.fnUntraced(function*(withParts: boolean, textsForStep:
     const reply: unknown = yield* Effect.promise(() =>
       driver.call(name, ...args).catch((error: Error) => error.message)
     )
-    replies.push(reply)
+    replies.push(withoutWitness(reply))
     token = tokenOf(reply) ?? token
   }
   // The server sends all earlier messages before this reply.
