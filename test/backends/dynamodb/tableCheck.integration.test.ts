@@ -1,4 +1,4 @@
-/** Global tables, which dynalite does not have, on a double. */
+/** The check of the table, on a double, which can describe any table. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { backendAt, tried } from "../../support/backends/storeLocks.ts"
@@ -17,5 +17,15 @@ describe("DynamoDB", () => {
       assert.strictEqual(yield* inRegions("eu-west-1"), "granted")
       assert.match(yield* inRegions("eu-west-1", "eu-west-2"), /Misconfigured: each region/)
       assert.match(yield* inRegions("us-east-1"), /Misconfigured: each region/)
+    }))
+
+  it.live("a table that is being created fails with Throttled, and the same layer uses it once it is active", () =>
+    Effect.gen(function*() {
+      const self = yield* dynamoTable()
+      const backend = Effect.succeed(yield* backendAt(dynalite.url(self.port)))
+      self.describe = () => ({ TableStatus: "CREATING" })
+      assert.include(yield* tried(backend), "Throttled: the table is still being created")
+      self.describe = () => ({ TableStatus: "ACTIVE" })
+      assert.strictEqual(yield* tried(backend), "granted")
     }))
 })
