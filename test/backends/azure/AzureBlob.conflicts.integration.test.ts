@@ -1,4 +1,4 @@
-/** Conflicts that Azure reports, and that Azurite never does. */
+/** Conflicts and refusals that Azure reports, and that Azurite never does. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Logger } from "effect"
 import { Lock, LockBackend } from "effect-lock"
@@ -17,6 +17,15 @@ it.live("a read that meets a write is repeated", () =>
       Effect.provide(Logger.layer([]))
     )
     assert.isBelow(conflicts, 0)
+  }))
+
+it.live("an account without shared keys gets the advice to use Microsoft Entra ID, not another permission", () =>
+  Effect.gen(function*() {
+    const container = yield* bucket("azure")
+    container.refuse = () => [403, "KeyBasedAuthenticationNotPermitted"]
+    const message = yield* tried(backendAt(azurite.url(container.port)))
+    assert.match(message, /Unauthorized: .*does not allow shared keys.*Microsoft Entra ID/)
+    assert.notInclude(message, "rwdl")
   }))
 
 it.live("a blob that is leased or immutable is a misconfiguration", () =>
