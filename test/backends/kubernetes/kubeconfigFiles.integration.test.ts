@@ -147,6 +147,8 @@ ${more}`
     ["a duplicate key and an unused cluster without a server", whole],
     ["a trailing ---", yaml("---\n")],
     ["another document after it, and comments before it", `# by a tool\n---\n${yaml("---\nkind: [")}`],
+    // A search that starts again at each line would take many minutes.
+    ["a million blank lines before it", `${"\n".repeat(1_000_000)}---\n${whole}`],
     ["Windows line endings and a byte order mark", `\ufeff${whole.replaceAll("\n", "\r\n")}`],
     ["UTF-16, as PowerShell writes it", utf16],
     ["big-endian UTF-16", Buffer.from(utf16).swap16()]
@@ -168,6 +170,13 @@ ${more}`
         ])
       }))
   }
+
+  it.live("the layer refuses a kubeconfig that starts with many empty documents, without reading it again for each", () =>
+    Effect.gen(function*() {
+      const file = path.join(yield* folder, "config")
+      writeFileSync(file, "---\n".repeat(20_000) + whole)
+      assert.propertyVal(yield* Effect.flip(connectionSummary({ path: file })), "_tag", "Misconfigured")
+    }))
 
   it.live("an exec plugin beside the file returns the token, and gets the same input as from kubectl", () =>
     Effect.gen(function*() {
