@@ -45,7 +45,11 @@ it.for(
   [
     ["cron", ["* *", "UTC"]],
     ["cron", [Cron.unsafeParse("* * * * *"), "UTC"]],
-    ["schedule", ["0 0 30 2 *", "UTC"]],
+    ["cron", ["0 0 30 2 *", "UTC"]],
+    ["cron", ["0 9 1-7 * 1", "UTC"]],
+    ["cron", ["0 0 9 ? * 2-6", "UTC"]],
+    ["cron", ["0 2 * * ? *", "UTC"]],
+    ["timeZone", ["0 9 * * *", "BST"]],
     ["timeZone", ["* * * * *"]],
     ["timeZone", ["* * * * *", "Europe/Atlantis"]],
     ["options", ["* * * * *", "UTC", null]],
@@ -56,6 +60,12 @@ it.for(
   expect(await refusalOf(Reflect.apply(Job.cron, undefined, args))).toMatchObject({ _tag: "InvalidLockRequest", field })
 })
 
+it.for(["*/90 * * * *", "@every 5m", "CRON_TZ=UTC 0 9 * * *"])("the advice for %s fits Effect 3", async (cron) => {
+  const { message } = await refusalOf(Job.cron(cron, "UTC"))
+  expect(message).toMatch(/Job\.(every|cron)/)
+  expect(message).not.toContain("the option")
+})
+
 it("Job.cron takes a TimeZone", async () => {
   const ticks: Array<string> = []
   const work = Effect.map(Job.tick, ({ due }) => ticks.push(DateTime.formatIso(due)))
@@ -63,6 +73,18 @@ it("Job.cron takes a TimeZone", async () => {
   await run(Effect.provide(TestClock.adjust("2 minutes"), Job.layer(work, "j", cron, options)))
   expect(ticks).toEqual(["1970-01-01T00:01:00.000Z"])
 })
+
+it.for([["0 * * * *", ["00:00", "01:00"]], ["0 2 * * *", ["00:00"]]] as const)(
+  "when the clocks go back, Job.cron runs %s at %j UTC",
+  async ([cron, expected]) => {
+    const ticks: Array<string> = []
+    const work = Effect.map(Job.tick, ({ due }) => ticks.push(DateTime.formatIso(due).slice(11, 16)))
+    const job = Job.layer(work, "j", Job.cron(cron, "Europe/Berlin"), options)
+    const night = Effect.provide(TestClock.adjust("70 minutes"), job)
+    await run(Effect.andThen(TestClock.setTime(Date.parse("2030-10-26T23:55Z")), night))
+    expect(ticks).toEqual(expected)
+  }
+)
 
 it("the error for catchUp advises Job.cron", async () => {
   const { message } = await run(Effect.flip(Job.guard(Effect.void, "j", { ...options, catchUp: "1 hour" })))

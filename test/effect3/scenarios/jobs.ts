@@ -149,7 +149,7 @@ export const jobs: ReadonlyArray<Scenario> = [
   ticksOf(["0 0 1,15,30 * *", "UTC"], "2030-02-28T22:00Z", 3, ["03-01T00:00"]),
   ticksOf(["5/30 * * * *", "UTC"], "2030-02-27T00:00Z", 1, ["02-27T00:05", "02-27T00:35"]),
   ticksOf(["0 0 * * 7", "UTC"], "2030-01-05T23:00Z", 2, ["01-06T00:00"]),
-  ticksOf(["*/30 * * * *", "Europe/Berlin"], "2030-10-27T01:10Z", 1, ["10-27T02:00"]),
+  ticksOf(["*/30 * * * *", "Europe/Berlin", { onDstOverlap: "earlier" }], "2030-10-27T01:10Z", 1, ["10-27T02:00"]),
   ticksOf(["30 2 * * *", "Europe/Berlin", { onDstOverlap: "both" }], "2030-10-27T00:00Z", 2, [
     "10-27T00:30",
     "10-27T01:30"
