@@ -75,7 +75,9 @@ describe("an interrupted job on every backend", { concurrent: true }, () => {
                   ? Effect.andThen(Deferred.succeed(isBegun, undefined), Effect.never)
                   : Effect.void
               )
-              const job = Job.schedule(work, "k", once(due), { atMostFor: "10 minutes", atLeastFor: "10 minutes" })
+              // A backend without cooldowns refuses a job that expects a takeover.
+              const atLeastFor = real.capabilities.closes ? "10 minutes" : 0
+              const job = Job.schedule(work, "k", once(due), { atMostFor: "10 minutes", atLeastFor })
               const fiber = yield* job.pipe(
                 Effect.provideService(LockBackend, service),
                 Effect.provideService(Clock.Clock, clock),

@@ -52,9 +52,9 @@ describe("a change of a job's schedule", () => {
 
   it.effect("from 03:00 to 02:00, deployed at 02:30, skips that day", () =>
     Effect.gen(function*() {
-      const { begun } = yield* deploy(daily("3"), daily("2"), 150)
-      yield* at(1570)
-      assert.deepStrictEqual(begun(), ["new begins 1560"])
+      const { begun } = yield* deploy(daily("3"), daily("2"), 1590)
+      yield* at(3010)
+      assert.deepStrictEqual(begun(), ["old begins 180", "new begins 3000"])
     }))
 
   it.effect("counts the new schedule's earlier ticks as missed, with a warning that names the schedule", () =>

@@ -214,7 +214,12 @@ describe("two jobs of one process", () => {
   it.effect("with one key and relative schedules are named too", () =>
     Effect.gen(function*() {
       const spaced = Schedule.map(Schedule.spaced("1 minute"), ({ duration }) => duration)
-      assert.lengthOf(yield* warningsOf(Effect.all([job("k", undefined, spaced), job("k", undefined, spaced)])), 1)
+      const start = () =>
+        Effect.forkChild(
+          Job.schedule(Effect.sleep(1), "k", spaced, { atMostFor: "1 hour", atLeastFor: 0 }),
+          immediately
+        )
+      assert.lengthOf(yield* warningsOf(Effect.all([start(), start()])), 1)
     }))
 
   it.effect("are not, if they are two schedules of the same work", () =>

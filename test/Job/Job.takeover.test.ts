@@ -12,7 +12,7 @@ const distant = (memory: LockBackend["Service"]): Partial<LockBackend["Service"]
 
 const crash = Effect.fnUntraced(function*({ hasStandby, ttl }: { readonly hasStandby: boolean; readonly ttl: number }) {
   const { begin, begun, linesWith } = yield* instances
-  const options = { schedule: Job.every("20 seconds"), ttl }
+  const options = { schedule: Job.every("20 seconds"), ttl, catchUp: 0 }
   const runner = yield* begin("runner", Effect.never, options)
   yield* Effect.addFinalizer(() => runner.awake.open)
   if (hasStandby) yield* begin("standby", Effect.void, options, distant)
@@ -24,7 +24,7 @@ const crash = Effect.fnUntraced(function*({ hasStandby, ttl }: { readonly hasSta
   return { runners: begun().map((run) => run.split(" ")[0]), misses: linesWith("miss").length }
 })
 
-describe("an instance that starts just after a crashed run's lease has expired", () => {
+describe("an instance without catchUp that starts just after a crashed run's lease has expired", () => {
   // Each ttl ends in another phase of the standby's polls.
   it.effect.each(Array.from({ length: 15 }, (_, step) => 6000 + 100 * step))(
     "reports no missed tick while a distant standby takes over, with a ttl of %d ms",

@@ -244,7 +244,7 @@ describe("Job.schedule", () => {
       const ways = [Effect.void, Effect.fail("no"), Effect.never, Effect.die("no"), Effect.void]
       const { layer, lines } = logs()
       const running = yield* Effect.suspend((): Effect.Effect<void, string> => ways[runs++] ?? Effect.void).pipe(
-        Job.schedule("k", Schedule.spaced("1 minute"), { atMostFor: "30 seconds" }),
+        Job.schedule("k", Schedule.spaced("1 minute"), { atMostFor: "30 seconds", atLeastFor: 0 }),
         on,
         Effect.provide(layer),
         Effect.provideService(References.MinimumLogLevel, "Debug"),

@@ -30,7 +30,10 @@ type Repeat = (work: Effect.Effect<void, unknown>) => Layer.Layer<never, unknown
 
 const repeats: Record<string, Repeat> = {
   "Job.layer": Job.layer("k", Job.every("10 seconds"), { atMostFor: "5 seconds" }),
-  "Job.layer on a relative schedule": Job.layer("k", Schedule.spaced("10 seconds"), { atMostFor: "5 seconds" }),
+  "Job.layer on a relative schedule": Job.layer("k", Schedule.spaced("10 seconds"), {
+    atMostFor: "5 seconds",
+    atLeastFor: 0
+  }),
   "Leader.layer": (work) => Leader.layer("k", () => Effect.delay(work, "2 seconds"))
 }
 

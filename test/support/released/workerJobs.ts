@@ -55,7 +55,9 @@ export const answeringJobs = async (
         Effect.gen(function*() {
           const [outcome, finished] = [yield* Deferred.make<Answers["outcome"]>(), yield* Deferred.make<void>()]
           const run = Effect.andThen(Deferred.succeed(outcome, "runs"), Deferred.await(finished))
-          const fiber = yield* Job.schedule(run, key, only(due), options).pipe(
+          // A backend without cooldowns refuses a job that expects a takeover.
+          const ifCrashed = (yield* LockBackend).capabilities.closes ? "again" : "skip"
+          const fiber = yield* Job.schedule(run, key, only(due), { ...options, ifCrashed }).pipe(
             Effect.ensuring(Deferred.succeed(outcome, "skips")),
             Effect.forkDetach({ startImmediately: true })
           )
@@ -134,7 +136,7 @@ export const answeringJobs = async (
           if (work !== undefined) yield* ends[work]
         })
         if (until > from) {
-          const options = { ...rest, atMostFor: "2 hours", ...(catchUp && { catchUp: "1 day" } as const) } as const
+          const options = { ...rest, atMostFor: "2 hours", catchUp: catchUp ? "1 day" : 0 } as const
           const hourly = Schedule.cron("0 * * * *", "UTC")
           yield* Effect.forkChild(Job.schedule(run, key, hourly, options), { startImmediately: true })
           yield* TestClock.adjust((until - from) * minute)

@@ -25,6 +25,8 @@ export class TickObservations<R> {
   readonly arrivedAt: Lease.Stamp | undefined
   /** The last moment at which this instance knew that the tick was unfinished. */
   private observedAt: Lease.Stamp | undefined
+  /** When this instance first learned who holds the job's lock, on its wall clock. */
+  private firstLookAt: number | undefined
   /** The last run of this tick that this instance has seen. */
   private observedRun: HeldBy<ScheduledRun> | undefined
   /** This tick's start count, kept locally so that `maxStarts` still applies if the record is lost. */
@@ -86,6 +88,7 @@ export class TickObservations<R> {
         now: at.wall,
         isRecordOfLaterTick: isLater && (yield* this.times.has(stored.tick)),
         lateBy: arrivedAt && arrivedAt.wall - due,
+        unwatchedFor: (this.firstLookAt ?? at.wall) - due,
         observedRun,
         observationValidFor: maxObservationAgeOf(timing) - age,
         starts: Math.max(this.starts, record?.state === "Started" && record.tick === due ? record.starts : 0),
@@ -93,6 +96,11 @@ export class TickObservations<R> {
         hasAwaitedStandbys: this.hasAwaitedStandbys
       }
     })
+  }
+
+  /** Notes that this instance has read or acquired the job's lock at the time `at`. */
+  onLook(at: Lease.Stamp): void {
+    this.firstLookAt ??= at.wall
   }
 
   /**

@@ -7,6 +7,7 @@ const run = { tick: 20, starts: 2 }
 const updates: Record<keyof typeof Update, RecordUpdate> = {
   placeholder: Update.placeholder(20),
   refresh: Update.refresh({ ...run, state: "Failed", upTo: 20, at: 21 }),
+  notePause: Update.notePause({ ...run, state: "Failed", upTo: 20, at: 21 }),
   start: Update.start(run, "again", stored),
   result: Update.result(run, "Failed", 30, () => true),
   awaitRestart: Update.awaitRestart(run),
