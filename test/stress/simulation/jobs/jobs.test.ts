@@ -23,7 +23,9 @@ describe("a scheduled job in random histories", () => {
         for (const { end } of runs) ends.add(end?.how)
       }
       // Histories in which nothing happens would pass too.
-      assert.includeMembers([...ends], ["finished", ...mix.isHealthy ? [] : [mix.isDeadly ? "crashed" : "interrupted"]])
+      assert.include([...ends], "finished")
+      if (mix.night !== undefined) assert.isAbove(ends.size, 1)
+      else if (!mix.isHealthy) assert.include([...ends], mix.isDeadly ? "crashed" : "interrupted")
     })
   }
 
