@@ -148,6 +148,18 @@ describe("after a crash of the only instance", () => {
     }))
 })
 
+it.effect.each<[string, ReadonlyArray<string>]>([["04:29", ["02:00 restart 04:29"]], ["04:31", []]])(
+  "an outage until %s interrupts the only instance's run, which is followed by %j",
+  ([end, expected]) =>
+    Effect.gen(function*() {
+      const { outage, runs, start } = yield* nightly({ atMostFor: "2 hours" }, "1 hour")
+      yield* start("01:00")
+      outage("02:50", end)
+      yield* until("07:00")
+      assert.deepStrictEqual(runs, [firstNight, ...expected])
+    })
+)
+
 describe("a run that ends in an outage", () => {
   // Each outage ends in another phase of the instances' retries.
   const ends = ["02:00:45", "02:00:45.3", "02:01:10.6", "02:03", "02:10:00.9"]
