@@ -1,6 +1,6 @@
 /**
- * Runs the scenarios on the packed package and Effect 3.17, which are installed in the current directory. It needs its
- * own process, because two versions of Effect 3 would share their global state.
+ * Runs the scenarios and the checks of plain scopes on the packed package and Effect 3.17, which are installed in the
+ * current directory. It needs its own process, because two versions of Effect 3 would share their global state.
  */
 import { deepStrictEqual } from "node:assert"
 import { registerHooks } from "node:module"
@@ -17,6 +17,9 @@ registerHooks({
 
 const { scenarios } = await import("./all.ts")
 const { runOn } = await import("./scenario.ts")
+const { checks } = await import("../plainScopes/checks.ts")
+
+for (const [title, check] of checks) await check().catch((cause) => Promise.reject(new Error(title, { cause })))
 
 for (const scenario of scenarios) {
   const { name, notes, notesOnOldest = notes } = scenario
