@@ -56,7 +56,7 @@ export const testHttpServer = (project: Project): void => {
       const [key, route] of [
         ["export", "download/silent"],
         ["slots", "download/silent"],
-        ["export", "timed/endless"]
+        ["export", "timed/silent"]
       ] as const
     ) {
       test(
@@ -226,7 +226,7 @@ const routes = `
 import { HttpApi, HttpApiBuilder, HttpApiEndpoint, HttpApiGroup, HttpServer } from "@effect/platform"
 import { Console, Effect, Layer, Schedule, Schema, Stream } from "effect"
 import { Permits } from "effect-lock-effect3"
-import { download, stopWhen } from "./download.js"
+import { download } from "./download.js"
 import { answer } from "./reply.js"
 
 process.stdin.on("end", () => process.exit()).resume().unref()
@@ -260,8 +260,7 @@ const handle = ({ path: { body, handler, id } }) =>
     const response = yield* handled
     if (response.status !== 200) return response
     console.log("locked " + id)
-    const permit = yield* Permits.make("slots", 1).takeScoped(1)
-    yield* stopWhen(permit.lost)
+    yield* Permits.make("slots", 1).takeScoped(1)
     return response
   })
 

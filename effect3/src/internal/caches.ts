@@ -2,23 +2,24 @@
  * Recognises a call in the lookup of an `RcRef` or a `ScopedCache`. Effect 3 runs such a lookup in the fiber of the
  * first user, but the result belongs to the cache. Its other caches and its pools fork their lookups.
  *
- * A lookup leaves no mark but its frames, so this file compares them with those of a sample. That holds for every
- * version of Effect, and after minification.
+ * A lookup leaves no mark but its frames, so this file compares them with those of a sample. The sample comes from
+ * the installed Effect, so neither its version nor a minifier changes the result.
  */
 import * as Effect from "effect3/Effect"
+import * as Exit from "effect3/Exit"
 import * as RcRef from "effect3/RcRef"
 import * as ScopedCache from "effect3/ScopedCache"
 import { CallSite } from "./core.ts"
 import type { AnyFiber } from "./watchedWork.ts"
 
-/** How many frames enclose the innermost lookup around the call; `undefined` if the call is in no lookup. */
-export const lookupDepthOf = (site: CallSite<AnyFiber>): number | undefined => {
+/** How many frames enclose the innermost lookup around the call, or 0 if the call is in no lookup. */
+export const lookupDepthOf = (site: CallSite<AnyFiber>): number => {
   const shapes = shapesOf(site)
-  const samples = lookups ??= Effect.runSync(Effect.scoped(sampleLookups))
+  const samples = lookups ??= Exit.getOrElse(Effect.runSyncExit(Effect.scoped(sampleLookups)), () => [])
   const last = shapes.findLastIndex((_, end) =>
     samples.some((sample) => sample.every((shape, index) => shape === shapes[end - sample.length + 1 + index]))
   )
-  return last < 0 ? undefined : site.depth + last + 1
+  return last < 0 ? 0 : site.depth + last + 1
 }
 
 // -----------------------------------------------------------------------------

@@ -59,7 +59,7 @@ const finalizersOf = (scope: Scope.Scope): ReadonlyArray<Scope.Scope.Finalizer> 
 
 /** A scope knows a fiber only by an anonymous finalizer, whose source text is the same for all fibers. */
 const isFinalizerOfFork = (finalizer: Scope.Scope.Finalizer): boolean =>
-  String(finalizer) === (sourceOfFork ??= Effect.runSync(Effect.scopedWith(sampleFork)))
+  String(finalizer) === (sourceOfFork ??= Exit.getOrElse(Effect.runSyncExit(Effect.scopedWith(sampleFork)), () => ""))
 
 let sourceOfFork: string | undefined
 

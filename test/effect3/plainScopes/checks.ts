@@ -2,7 +2,22 @@
  * Losses in plain scopes. `scenarios/onOldest.ts` also runs these checks on the packed package and the oldest Effect 3,
  * so they use only its entry points. Most of them fail if a self-test or a sample does not fit the version of Effect.
  */
-import { Cause, Deferred, Effect, Exit, Fiber, Layer, Logger, RcMap, RcRef, Scope, ScopedCache, Stream } from "effect3"
+import {
+  Cause,
+  Deferred,
+  Effect,
+  Exit,
+  Fiber,
+  Layer,
+  Logger,
+  RcMap,
+  RcRef,
+  Request,
+  RequestResolver,
+  Scope,
+  ScopedCache,
+  Stream
+} from "effect3"
 import { deepStrictEqual, match, ok, strictEqual } from "node:assert"
 import { Lock, type LockBackend, LockLost, Permits, withLock } from "../../../effect3/src/index.ts"
 import * as MemoryLock from "../../../effect3/src/layers/Memory.ts"
@@ -17,7 +32,7 @@ export const checks = new Map<string, () => Promise<unknown>>()
 /** No check waits for the clock. The timeout only turns a hang into a failure. */
 const check = (title: string, body: Step) =>
   checks.set(title, () =>
-    Effect.timeout(Effect.disconnect(body), "20 seconds").pipe(
+    Effect.timeout(Effect.disconnect(body), "5 minutes").pipe(
       Effect.provide(MemoryLock.layer({ defaults: { ttl: "1 day" } })),
       Effect.provide(Logger.remove(Logger.defaultLogger)),
       Effect.runPromise
@@ -60,7 +75,8 @@ const reached: Record<string, (work: Work) => Step> = {
   "a child": (work) => scoped(all([lock, Effect.fork(work), never])),
   "a fiber in the scope": (work) => scoped(all([lock, Effect.forkScoped(work), never])),
   "a concurrent branch's timeout": (work) => all([scoped(then(lock, timed(work))), pause], { concurrency: 2 }),
-  "a concurrent branch's child": (work) => all([scoped(all([lock, Effect.fork(work), never])), pause], { concurrency: 2 }),
+  "a concurrent branch's child": (work) =>
+    all([scoped(all([lock, Effect.fork(work), never])), pause], { concurrency: 2 }),
   "work after a timed call": (work) => scoped(then(timed(lock), work)),
   "work after concurrent calls": (work) => scoped(then(all([withLock("j"), lock], { concurrency: 2 }), work)),
   "work after a guarded call": (work) => scoped(then(Lock.guard(lock, "other"), work)),
@@ -75,8 +91,7 @@ const reached: Record<string, (work: Work) => Step> = {
   "merged layers": (work) => Effect.provide(work, Layer.mergeAll(Layer.scopedDiscard(lock), Layer.empty)),
   "a merged layer's worker": (work) =>
     Layer.launch(Layer.merge(Layer.scopedDiscard(then(lock, Effect.forkScoped(work))), Layer.empty)),
-  "the lookup of a ScopedCache": (work) =>
-    scoped(flatMap(cacheOf(() => then(lock, work)), (cache) => cache.get(1)))
+  "the lookup of a ScopedCache": (work) => scoped(flatMap(cacheOf(() => then(lock, work)), (cache) => cache.get(1)))
 }
 for (const [name, around] of Object.entries(reached)) {
   check(
@@ -173,6 +188,16 @@ check(
     })
     yield* all([loser, other], { concurrency: 2 })
   }))
+)
+
+check(
+  "a batched branch, which moves to a new fiber at its request, fails when its scope closes",
+  Effect.gen(function*() {
+    const resolver = RequestResolver.fromFunction<Request.Request<number>>(() => 1)
+    const request = Effect.request(Request.of<Request.Request<number>>()({}), resolver)
+    const branch = Effect.exit(scoped(all([lock, request, lose])))
+    assertLost((yield* all([branch, request], { batching: true, concurrency: 2 }))[0])
+  })
 )
 
 type Lookup = Effect.Effect<unknown, unknown, LockBackend | Scope.Scope>

@@ -91,7 +91,10 @@ export const runProgram = Effect.fnUntraced(function*(program: Program, options:
     })
 
   /** The fork runs until it is interrupted, and then needs a moment to stop. */
-  const forked = <R>(id: number, fork: (work: Effect.Effect<void>) => Effect.Effect<Fiber.RuntimeFiber<void>, never, R>) =>
+  const forked = <R>(
+    id: number,
+    fork: (work: Effect.Effect<void>) => Effect.Effect<Fiber.RuntimeFiber<void>, never, R>
+  ) =>
     Effect.uninterruptible(Effect.map(
       fork(Effect.ensuring(Effect.interruptible(Effect.async<void>(() => {})), Effect.yieldNow())),
       (fiber) => forks.add(id) && fiber.addObserver(() => forks.delete(id))
@@ -120,7 +123,11 @@ export const runProgram = Effect.fnUntraced(function*(program: Program, options:
           for (const item of items) yield* item
         }
         if (node.how === "flatMap") return items.reduce((first, second) => Effect.zipRight(first, second))
-        return node.how === "forEach" ? Effect.all(items) : node.how === "gen" ? Effect.gen(body) : Effect.fn("f")(body)()
+        return node.how === "forEach"
+          ? Effect.all(items)
+          : node.how === "gen"
+          ? Effect.gen(body)
+          : Effect.fn("f")(body)()
       }
       case "catch":
       case "catchCause":
@@ -175,7 +182,10 @@ export const runProgram = Effect.fnUntraced(function*(program: Program, options:
   })
   // The outermost node opens a scope.
   const compiled = compile(program, true) as Effect.Effect<unknown, unknown, LockBackend>
-  const main: Fiber.RuntimeFiber<unknown, unknown> = Runtime.runFork(yield* Effect.runtime<LockBackend>(), compiled, { scheduler, immediate: false })
+  const main: Fiber.RuntimeFiber<unknown, unknown> = Runtime.runFork(yield* Effect.runtime<LockBackend>(), compiled, {
+    scheduler,
+    immediate: false
+  })
   const exit = yield* Fiber.await(main)
 
   const cause = Exit.isFailure(exit) ? exit.cause : Cause.empty
