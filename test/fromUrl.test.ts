@@ -56,17 +56,14 @@ describe("FromUrl", () => {
       assert.strictEqual(yield* ttlInSeconds(FromUrl.layerConfig({ variable: Config.String("NAME"), defaults })), 120)
     }))
 
-  it.effect("an unknown option logs one warning, and has no effect", () =>
+  it.effect("an unknown option fails with Misconfigured", () =>
     Effect.gen(function*() {
       const options = { namespace: "app", url: "memory:" }
       for (const layer of [
         FromUrl.layer("memory:?ttl=5m", options),
         FromUrl.layerConfig({ ...options, variable: "LOCKS" })
       ]) {
-        const { lines, result } = yield* logged(ttlInSeconds(layer))
-        assert.strictEqual(yield* Effect.fromResult(result), 300)
-        assert.lengthOf(lines, 1)
-        assert.include(lines[0], `"url" is an unknown option of FromUrl.layer`)
+        assert.include(String(yield* Effect.flip(ttlInSeconds(layer))), `Misconfigured: "url" is an unknown option`)
       }
     }))
 

@@ -1,5 +1,5 @@
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Duration, Effect, Exit, Fiber, Option, Random, Result, Schedule, Scope } from "effect"
+import { Clock, Duration, Effect, Exit, Fiber, Option, Random, Schedule, Scope } from "effect"
 import {
   Lock,
   type LockBackend,
@@ -12,7 +12,6 @@ import {
 } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
-import { logged } from "../support/logged.ts"
 import { backend, hold, unreachable } from "../support/stubBackend.ts"
 
 const fixedRandom = (n: number) =>
@@ -486,12 +485,9 @@ describe("inspect, list, break", () => {
       yield* Effect.gen(function*() {
         assert.deepStrictEqual((yield* Lock.inspect("k")).map((each) => each.ownerId), ["other"])
         assert.strictEqual(yield* Lock.break("k", "somebody", { now: true }), "NotHeld")
-        // The option has no effect, so the lease only drains. The warning explains that.
-        const { lines, result } = yield* logged(Lock.break("k", "other", { force: true } as never))
-        assert.strictEqual(Result.getOrThrow(result), "Draining")
-        assert.deepStrictEqual(lines, [
-          "\"force\" is an unknown option of Lock.break and has no effect; allowed: now"
-        ])
+        const refusal = yield* Effect.flip(Lock.break("k", "other", { force: true } as never))
+        assert.strictEqual(refusal.message, "\"force\" is an unknown option; allowed: now")
+        assert.strictEqual(yield* Lock.break("k", "other"), "Draining")
         assert.strictEqual(yield* Lock.break("k", "other", { now: true }), "Broken")
         assert.isUndefined(yield* holder("k"))
         assert.deepInclude(yield* Effect.flip(Lock.break("k", "")), { _tag: "InvalidLockRequest", field: "ownerId" })

@@ -1,12 +1,11 @@
 /**
  * Options as plain JavaScript may pass them. One of the wrong type fails with Misconfigured when the layer is built.
- * Etcd, Memcached, Redis and Redlock test that in their own folders. An unknown option has no effect, so that one object
- * can serve several layers.
+ * Etcd, Memcached, Redis and Redlock test that in their own folders. So does an unknown option.
  */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Layer, Result, type Scope } from "effect"
-import { LockBackend } from "effect-lock"
+import { Effect, Layer, type Scope } from "effect"
+import { Lock, LockBackend } from "effect-lock"
 import * as Etcd from "effect-lock/layers/Etcd"
 import * as File from "effect-lock/layers/File"
 import * as Gcs from "effect-lock/layers/Gcs"
@@ -16,10 +15,9 @@ import * as Memory from "effect-lock/layers/Memory"
 import * as Redis from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { FetchHttpClient, type HttpClient } from "effect/http"
-import { mkdtempSync, rmSync } from "node:fs"
+import { existsSync, mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
-import { logged } from "../support/logged.ts"
 import { wrongTypesAccepted } from "../support/wrongOptionTypes.ts"
 
 const folder = Effect.acquireRelease(
@@ -98,7 +96,6 @@ describe("an unknown option", () => {
   const cluster = { endpoint: "https://127.0.0.1:1", kubernetesNamespace: "default" }
   const endpoints = ["http://127.0.0.1:1"]
   const layers: ReadonlyArray<readonly [name: string, make: Make, right: object, allowed: string]> = [
-    ["memory", Memory.make, {}, "namespace, defaults, store"],
     [
       "redis",
       Redis.make,
@@ -131,29 +128,31 @@ describe("an unknown option", () => {
       "endpoint, kubernetesNamespace, token, namespace, expiry, maxSkew, connections, defaults"
     ]
   ]
+  const step = /\. If this program already runs with that mistake, leave it out to keep the locks where they are/
   for (const [name, make, right, allowed] of layers) {
-    it.live(`the ${name} layer ignores an unknown option, and logs one warning`, () =>
+    it.live(`the ${name} layer fails with Misconfigured, and says how to keep its locks`, () =>
       Effect.gen(function*() {
-        const options = { ...right, namespace: "app", namspace: "b", colour: "s3cret", defaults: { [`${name}Ttl`]: 5 } }
-        const made = make(options as never)
-        const { lines, result } = yield* logged(Effect.scoped(Effect.andThen(made, made)))
-        assert.isTrue(Result.isSuccess(result), String(result))
-        assert.deepStrictEqual(lines.slice(0, 2), [
-          `"namspace" is an unknown option of the ${name} layer and has no effect; did you mean "namespace"?`,
-          `"colour" is an unknown option of the ${name} layer and has no effect; allowed: ${allowed}`
-        ])
-        assert.match(lines[2] ?? "", new RegExp(`^"${name}Ttl" is an unknown option of the defaults`))
-        assert.lengthOf(lines, 3)
+        const errorFor = (more: object) => Effect.map(Effect.flip(make({ ...right, ...more } as never)), String)
+        const misspelt = yield* errorFor({ namspace: "s3cret" })
+        assert.include(misspelt, `Misconfigured: "namspace" is an unknown option; allowed: ${allowed} (did you mean`)
+        assert.match(misspelt, step)
+        assert.notInclude(misspelt, "s3cret")
+        const misplaced = yield* errorFor({ defaults: { namespace: "app" } })
+        assert.include(misplaced, `Misconfigured: the defaults: "namespace" is an unknown option`)
+        assert.match(misplaced, step)
       }).pipe(Effect.provide(FetchHttpClient.layer)))
   }
 
-  it.live("the file layer ignores an unknown option, and logs a warning", () =>
+  it.live("the file layer fails before it creates its directory", () =>
     Effect.gen(function*() {
       const options = { directory: path.join(yield* folder, "locks"), directroy: "s3cret" }
-      const { lines, result } = yield* logged(Effect.scoped(File.make(options)))
-      assert.isTrue(Result.isSuccess(result), String(result))
-      assert.deepStrictEqual(lines, [
-        "\"directroy\" is an unknown option of the file layer and has no effect; did you mean \"directory\"?"
-      ])
+      assert.include((yield* Effect.flip(File.make(options))).message, `(did you mean "directory"?)`)
+      assert.isFalse(existsSync(options.directory))
     }).pipe(Effect.provide(NodeServices.layer)))
+
+  it.effect("the memory layer fails at its first use", () =>
+    Effect.gen(function*() {
+      const error = yield* Effect.flip(Effect.provide(Lock.inspect("k"), Memory.layer({ namspace: "app" } as never)))
+      assert.include(error.message, `Misconfigured: "namspace" is an unknown option`)
+    }))
 })

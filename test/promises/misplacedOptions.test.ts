@@ -1,14 +1,11 @@
-/** Async code passes a URL, or a promise that it has not awaited, in place of options. */
+/** Async code passes a URL, a signal, or a promise that it has not awaited, in place of options. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect } from "effect"
 import { acquire, fromLayer, type Locks } from "effect-lock/promises"
 import { fromUrl } from "effect-lock/promises/fromUrl"
 import { lead, listJobs, pauseJob } from "effect-lock/promises/jobs"
 import { assertHeld } from "effect-lock/promises/sql"
-import { onTestFinished, vi } from "vitest"
-import { Warned } from "../../src/internal/contract/optionWarnings.ts"
 import { aborted, never } from "./calls.ts"
-import { instance, log, memory, pass, useInstances } from "./instances.ts"
+import { instance, memory, useInstances } from "./instances.ts"
 
 const useOnce = (locks: Locks) => locks.withLock("k", () => {}).finally(locks.close)
 
@@ -23,22 +20,20 @@ const calls: Record<string, (given: never) => Promise<unknown>> = {
   lead: (given) => lead(instance(), "k", given, ({ signal }) => aborted(signal)),
   assertHeld: (given) => instance().withLock("k", (held) => assertHeld(held, never, given)),
   listJobs: (given) => listJobs(instance(), given),
-  pauseJob: (given) => Promise.all([pauseJob(instance(), "k", "1h", given), pass(30)])
+  pauseJob: (given) => pauseJob(instance(), "k", "1h", given)
 }
 
-describe.each(Object.entries({ URL: new URL("memory:hunter2"), promise: Promise.resolve({}) }))(
-  "a %s",
-  (kind, value) => {
-    useInstances()
+const values = {
+  "a URL": new URL("memory:hunter2"),
+  "a promise": Promise.resolve({}),
+  "an AbortSignal": AbortSignal.abort()
+}
 
-    it.each(Object.entries(calls))("logs one warning in %s, which goes on", async (_, call) => {
-      Effect.runSync(Warned).clear()
-      const spy = vi.spyOn(console, "warn").mockImplementation((line) => log.logger.warn(line))
-      onTestFinished(() => spy.mockRestore())
-      await call(value as never)
-      await call(value as never)
-      assert.lengthOf(log.lines.filter((line) => line.includes(`a ${kind} in place of the options`)), 1)
-      assert.notInclude(log.lines.join(), "hunter2")
-    })
-  }
-)
+describe.each(Object.entries(values))("%s", (kind, value) => {
+  useInstances()
+
+  it.each(Object.entries(calls))("is refused by %s", async (_, call) => {
+    const outcome = await Promise.resolve().then(() => call(value as never)).then(() => "accepted", String)
+    assert.include(outcome, `InvalidLockRequest: options is ${kind}; allowed: an object with named options`)
+  })
+})

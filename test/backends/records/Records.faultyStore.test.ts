@@ -7,7 +7,6 @@ import { Lock, type LockBackend, LockBackendError, Unauthorized } from "effect-l
 import * as Records from "effect-lock/layers/Records"
 import { TestClock } from "effect/testing"
 import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
-import { logged } from "../../support/logged.ts"
 
 const once = Lock.guard(Effect.void, "k", { wait: 0 })
 
@@ -167,11 +166,10 @@ describe("options", () => {
       assert.deepStrictEqual(memory.operations(), [])
     }))
 
-  it.effect("an unknown option logs a warning", () =>
+  it.effect("an unknown option fails with Misconfigured", () =>
     Effect.gen(function*() {
-      const { lines, result } = yield* logged(Records.make(new MemoryRecords().store(), { keyspace: "a" } as never))
-      assert.strictEqual(result._tag, "Success")
-      assert.include(lines.join(), "keyspace")
+      const error = yield* Effect.flip(Records.make(new MemoryRecords().store(), { keyspace: "a" } as never))
+      assert.include(error.message, `Misconfigured: "keyspace" is an unknown option`)
     }))
 
   it.effect("layerConfig reads options from configuration, and accepts a store that is a class instance", () =>

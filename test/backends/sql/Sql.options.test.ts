@@ -2,12 +2,11 @@
  * The SQL layer's options, its table, and its use inside transactions, on SQLite.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Logger, Option, Result, Stream } from "effect"
+import { Duration, Effect, Exit, Logger, Option, Stream } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import { locksOn, on } from "../../support/backends/sqlClients.ts"
 import { sqliteDatabase } from "../../support/backends/sqlDatabases.ts"
-import { logged } from "../../support/logged.ts"
 
 /** Two clients of an empty database. */
 const two = Effect.flatMap(sqliteDatabase, (open) => Effect.all([open, open]))
@@ -30,30 +29,36 @@ describe("the options of locks in SQL", () => {
     [{ spare: () => 7 }, /spare is .*; allowed: false, or/],
     [{ defaults: { ttl: -1 } }, /the defaults: ttl/]
   ]
-  it.live("an unknown option of a layer or a guard logs a warning and has no effect, and prune refuses it", () =>
+  it.live("the layer, a guard, migrate and prune refuse an unknown option", () =>
     Effect.gen(function*() {
       const [client] = yield* two
-      const misspelt = { namespace: "app", tabel: "locks" }
-      const { lines, result } = yield* logged(Effect.gen(function*() {
-        yield* locksOn(client, misspelt)
-        yield* on(client)(Sql.migrate())
-        const careful = yield* Effect.flip(on(client)(Sql.prune({ olderThan: "1 day", ...misspelt })))
-        assert.match(
-          careful._tag === "Misconfigured" ? careful.detail : careful._tag,
-          /"tabel" is an unknown option; allowed: olderThan, table, namespace/
-        )
-        const lease = { key: "k", ownerId: "nobody", fencingToken: Option.some(1n) }
-        assert.deepInclude(yield* Effect.flip(on(client)(Sql.fenced(lease, misspelt)(Effect.void))), {
-          _tag: "LockLost"
-        })
-      }))
-      assert.isTrue(Result.isSuccess(result), String(result))
-      assert.deepStrictEqual(
-        lines,
-        ["the sqlite layer", "a SQL guard"].map((subject) =>
-          `"tabel" is an unknown option of ${subject} and has no effect; did you mean "table"?`
-        )
-      )
+      const misspelt = { namespace: "app", tabel: "locks" } as Sql.Options
+      const lease = { key: "k", ownerId: "nobody", fencingToken: Option.some(1n) }
+      const errors = [
+        yield* Effect.flip(locksOn(client, misspelt)),
+        yield* Effect.flip(on(client)(Sql.migrate(misspelt))),
+        yield* Effect.flip(on(client)(Sql.prune({ olderThan: "1 day", ...misspelt }))),
+        yield* Effect.flip(on(client)(Sql.fenced(lease, misspelt)(Effect.void)))
+      ]
+      for (const { message } of errors) assert.match(message, /"tabel" is an unknown option; .*did you mean "table"/)
+    }))
+
+  it.live("a guard and migrate accept all options of their layer", () =>
+    Effect.gen(function*() {
+      const [client] = yield* two
+      const options: Required<Sql.Options> = {
+        table: "locks",
+        namespace: "app",
+        migrate: true,
+        createSchema: false,
+        wakeUp: "poll",
+        connections: 1,
+        spare: false,
+        defaults: {}
+      }
+      yield* on(client)(Sql.migrate(options))
+      const lease = { key: "k", ownerId: "nobody", fencingToken: Option.some(1n) }
+      assert.deepInclude(yield* Effect.flip(on(client)(Sql.fenced(lease, options)(Effect.void))), { _tag: "LockLost" })
     }))
 
   for (const [options, message] of refused) {

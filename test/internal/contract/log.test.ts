@@ -150,7 +150,7 @@ describe("a logger that keeps throwing", () => {
   it.effect("does not fail a layer that warns of an option", () =>
     Effect.gen(function*() {
       const { disk, logging } = makeDisk()
-      const layer = Layer.provide(Memory.layer({ nameSpace: "billing" } as {}), logging)
+      const layer = Layer.provide(Memory.layer({ defaults: { renewEvery: 5 } }), logging)
       yield* Effect.provide(Lock.guard(Effect.void, "k"), layer)
       assert.isAbove(disk.dropped, 0)
     }))

@@ -195,13 +195,13 @@ const wrong: ReadonlyArray<readonly [situation: string, key: unknown, options?: 
   ["an operation timeout that is too long for the ttl", key, { operationTimeout: "20 seconds" }],
   ["metadata that is not text", key, { metadata: { pid: 5 } }],
   ["metadata that is too long", key, { metadata: { log: "x".repeat(5000) } }],
-  ["an invalid schedule", key, { schedule: "1 second" }]
+  ["an invalid schedule", key, { schedule: "1 second" }],
+  ["an unknown option", key, { timeout: "10 seconds" }],
+  ["an option that is misspelt", key, { renewEvry: "10 seconds" }]
 ]
 
 /** Accepted, with a line in the log. */
 const odd: ReadonlyArray<readonly [situation: string, options: object]> = [
-  ["an unknown option", { timeout: "10 seconds" }],
-  ["an option that is misspelt", { renewEvry: "10 seconds" }],
   ["renewals that come too often", { renewEvery: 10 }],
   ["a maxHold that is too short", { maxHold: "1 millis" }]
 ]

@@ -18,7 +18,6 @@ import {
   text,
   values
 } from "../../support/corpus.ts"
-import { logged } from "../../support/logged.ts"
 import { backend } from "../../support/stubBackend.ts"
 
 const names = [...optionNames]
@@ -116,19 +115,13 @@ describe("options", () => {
     assert.isFalse(isPolluted())
   })
 
-  it.live("1,000 unknown option names cause at most 200 log lines, without their values, and the lock works", () =>
+  it.live("an unknown option is refused in one line, without its value", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
-      const { lines, result } = yield* logged(Effect.forEach(
-        Array.from({ length: 1000 }, (_, i) => ({ [`${i}\n`]: canary })),
-        (options) => provide(Effect.scoped(withLock("k", options))),
-        { discard: true }
-      ))
-      assert.isTrue(Result.isSuccess(result))
-      assert.isAbove(lines.length, 0)
-      assert.isAtMost(lines.length, 200)
-      assert.notInclude(lines.join(""), canary)
-      assert.notInclude(lines.join(""), "\n")
+      const { message } = yield* Effect.flip(provide(Effect.scoped(withLock("k", { "a\n": canary } as never))))
+      assert.include(message, "is an unknown option")
+      assert.notInclude(message, canary)
+      assert.notInclude(message, "\n")
     }))
 
   it.effect("each odd ttl in LockDefaults is rejected before any request, or gives a working lease", () =>

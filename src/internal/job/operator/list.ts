@@ -11,7 +11,7 @@ import { invalid, type InvalidLockRequest, type LockBackendError } from "../../.
 import { resolveDuration } from "../../../LockOptions.ts"
 import { isInMemory } from "../../contract/inMemory.ts"
 import { invalidKey, jobRecordPrefix } from "../../contract/names.ts"
-import { refuseFields } from "../../contract/optionWarnings.ts"
+import { refuseFields } from "../../contract/unknownOptions.ts"
 import type { BackendState } from "../../lock/backendState.ts"
 import { unsupported } from "../../lock/inspecting/inspectListBreak.ts"
 import { upToAYear } from "../options.ts"
