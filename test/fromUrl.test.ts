@@ -4,8 +4,6 @@ import { Config, ConfigProvider, Duration, Effect, type Layer, Option, Redacted 
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { fromUrl } from "effect-lock/promises/fromUrl"
-import { Warned } from "../src/internal/contract/optionWarnings.ts"
-import { logged } from "./support/logged.ts"
 import { withVariables } from "./support/servers/variables.ts"
 
 const variables = ConfigProvider.fromUnknown({ NAME: "LOCKS", LOCKS: "memory:?ttl=5m", TTL: "20 seconds" })
@@ -84,27 +82,28 @@ describe("FromUrl", () => {
 })
 
 describe("EFFECT_LOCK_NAMESPACE, which only the command line uses", () => {
-  const linesOf = Effect.fnUntraced(function*(inVariable: string, url: FromUrl.LockUrl, options?: FromUrl.Options) {
+  /** The layer's namespace, or its error. */
+  const outcomeOf = Effect.fnUntraced(function*(inVariable: string, url: FromUrl.LockUrl, options?: FromUrl.Options) {
     yield* withVariables({ EFFECT_LOCK_URL: inVariable, EFFECT_LOCK_NAMESPACE: "cron" })
-    const { lines, result } = yield* logged(Effect.provide(LockBackend, FromUrl.layer(Redacted.make(url), options)))
-    return { lines, namespace: (yield* Effect.fromResult(result)).namespace }
+    return yield* Effect.match(Effect.provide(LockBackend, FromUrl.layer(Redacted.make(url), options)), {
+      onSuccess: ({ namespace = "" }) => namespace,
+      onFailure: ({ message }) => message
+    })
   }, Effect.scoped)
 
-  it.effect("FromUrl.layer warns if its URL is EFFECT_LOCK_URL, and advises the namespace that it keeps", () =>
+  it.effect("FromUrl.layer fails if its URL is EFFECT_LOCK_URL, and advises the option that keeps its locks", () =>
     Effect.gen(function*() {
-      const without = yield* linesOf("memory:", "memory:")
-      assert.match(without.lines.join("\n"), /^only the command line reads .* no namespace.* namespace: ""$/)
-      assert.strictEqual(without.namespace ?? "", "")
-      const other = yield* linesOf("memory:?namespace=shop", "memory:?namespace=shop")
-      assert.match(other.lines.join("\n"), /^only the command line reads .* namespace, with the URL's value$/)
-      assert.strictEqual(other.namespace, "shop")
+      const without = yield* outcomeOf("memory:", "memory:")
+      assert.match(without, /Misconfigured: only the command line reads .* no namespace.* option namespace: ""\. /)
+      const other = yield* outcomeOf("memory:?namespace=shop", "memory:?namespace=shop")
+      assert.match(other, /Misconfigured: only the command line reads .* option namespace, with the URL's value\. /)
     }))
 
-  it.effect("FromUrl.layer is silent for another URL, the same namespace, or a namespace in its options", () =>
+  it.effect("FromUrl.layer accepts another URL, the same namespace, or a namespace in its options", () =>
     Effect.gen(function*() {
-      assert.isEmpty((yield* linesOf("memory:?ttl=1m", "memory:")).lines)
-      assert.isEmpty((yield* linesOf("memory:?namespace=cron", "memory:?namespace=cron")).lines)
-      assert.isEmpty((yield* linesOf("memory:", "memory:", { namespace: "" })).lines)
+      assert.strictEqual(yield* outcomeOf("memory:?ttl=1m", "memory:"), "")
+      assert.strictEqual(yield* outcomeOf("memory:?namespace=cron", "memory:?namespace=cron"), "cron")
+      assert.strictEqual(yield* outcomeOf("memory:", "memory:", { namespace: "" }), "")
     }))
 
   it.effect("FromUrl.layer reads neither variable on Deno, which would prompt for a permission", () =>
@@ -118,15 +117,11 @@ describe("EFFECT_LOCK_NAMESPACE, which only the command line uses", () => {
       assert.isEmpty(read.filter((name) => String(name).startsWith("EFFECT_LOCK_")))
     }))
 
-  it.live("fromUrl warns through its logger", () =>
+  it.live("a call of fromUrl rejects", () =>
     Effect.gen(function*() {
       yield* withVariables({ EFFECT_LOCK_URL: "memory:", EFFECT_LOCK_NAMESPACE: "cron" })
-      // Test files share a process, which logs each warning only once.
-      const forget = Effect.map(Warned, (warned) => warned.clear())
-      yield* Effect.acquireRelease(forget, () => forget)
-      const warn = vi.fn()
-      const locks = fromUrl(process.env["EFFECT_LOCK_URL"], { logger: { ...console, warn } })
-      yield* Effect.promise(() => locks.withLock("k", () => {}).finally(() => locks.close()))
-      assert.include(warn.mock.calls.join(), "only the command line reads EFFECT_LOCK_NAMESPACE")
+      const locks = fromUrl(process.env["EFFECT_LOCK_URL"])
+      const outcome = yield* Effect.promise(() => locks.withLock("k", () => "ran").catch(String).finally(locks.close))
+      assert.include(outcome, "only the command line reads EFFECT_LOCK_NAMESPACE")
     }))
 })

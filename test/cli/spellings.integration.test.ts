@@ -1,7 +1,7 @@
 /** The command line with env files as editors save them. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { existsSync, mkdirSync, writeFileSync } from "node:fs"
+import { existsSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
 import { files, folder, program, run, start } from "../support/commandLine.ts"
 
@@ -70,17 +70,15 @@ describe("a variable behind a byte order mark", { concurrent: true }, () => {
 })
 
 describe("an odd namespace", { concurrent: true }, () => {
-  it.live("a namespace with quotes is used as it is, with one warning on standard error", () =>
+  it.live("a namespace with quotes is refused, and the advised variable leads to its locks", () =>
     Effect.gen(function*() {
       const env = { ...yield* files, EFFECT_LOCK_NAMESPACE: "\"app\"" }
-      mkdirSync(new URL(env.EFFECT_LOCK_URL), 0o700)
-      const [json, quiet] = [yield* run(["inspect", "--json", "k"], { env }), yield* run(["list", "--quiet"], { env })]
-      assert.deepStrictEqual([json.code, JSON.parse(json.stdout).holders], [0, []])
-      assert.deepStrictEqual([quiet.code, quiet.stdout], [1, ""])
-      for (const { stderr } of [json, quiet]) {
-        assert.match(stderr, /^effect-lock: namespace .* has quotes\..*\n$/)
-      }
-      assert.isTrue(existsSync(path.join(env.EFFECT_LOCK_URL.slice("file://".length), "n-%22app%22")))
+      const refused = yield* run(["run", "k", "--", "echo", "ran"], { env })
+      assert.deepStrictEqual([refused.code, refused.stdout], [78, ""])
+      assert.match(refused.stderr, /namespace .* has quotes, .* set EFFECT_LOCK_ACCEPT_SPELLING=namespace\. /)
+      const accepted = { env: { ...env, EFFECT_LOCK_ACCEPT_SPELLING: "namespace" } }
+      assert.deepStrictEqual(yield* run(["run", "k", "--", "true"], accepted), { code: 0, stdout: "", stderr: "" })
+      assert.isTrue(existsSync(path.join(env.EFFECT_LOCK_URL.slice("file://".length), "n-%22app%22", "l-k")))
     }))
 
   it.live("an odd namespace gets no warning once it is accepted", () =>
@@ -90,13 +88,21 @@ describe("an odd namespace", { concurrent: true }, () => {
       assert.deepStrictEqual(ended, { code: 0, stdout: "", stderr: "" })
     }))
 
-  it.live("a namespace that differs from the URL's gets a warning, and is used", () =>
+  it.live("a variable that differs from the URL's namespace is refused, unless --namespace chooses", () =>
     Effect.gen(function*() {
       const env = { EFFECT_LOCK_URL: "memory:?namespace=other", EFFECT_LOCK_NAMESPACE: "app" }
-      const { stderr } = yield* run(["list"], { env })
-      assert.match(
-        stderr,
-        /^effect-lock: EFFECT_LOCK_NAMESPACE and the URL name different .*\n.*namespace "app"\n$/
-      )
+      const { code, stderr } = yield* run(["list"], { env })
+      assert.strictEqual(code, 64)
+      assert.match(stderr, /^effect-lock: EFFECT_LOCK_NAMESPACE and the URL name different .* --namespace "\$EFFECT_/)
+      assert.match((yield* run(["list", "--namespace", "app"], { env })).stderr, /namespace "app"\n$/)
+    }))
+
+  it.live("a nested command stays in the --namespace of its run, unless it has a URL of its own", () =>
+    Effect.gen(function*() {
+      const env = { EFFECT_LOCK_URL: `${(yield* files).EFFECT_LOCK_URL}?namespace=shop` }
+      const nested = (...flags: ReadonlyArray<string>) =>
+        run(["run", "--namespace", "app", "k", "--", ...program, "run", "--try", ...flags, "k", "--", "true"], { env })
+      assert.strictEqual((yield* nested()).code, 75)
+      assert.strictEqual((yield* nested("--url", "memory:?namespace=other")).code, 64)
     }))
 })

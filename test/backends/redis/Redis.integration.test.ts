@@ -317,26 +317,21 @@ describe("options", () => {
       }))
   }
 
-  it.live("the layer warns of a second ? in its url, as fromUrl does", () =>
+  it.live("the layer refuses a second ? in its url, as fromUrl does", () =>
     Effect.gen(function*() {
-      const { lines } = yield* logged(Redis.make({ url: "redis+cluster://127.0.0.1:1?namespace=billing?ttl=1m" }))
-      assert.match(lines.join("\n"), /namespace.*ttl/)
+      const error = yield* Effect.flip(Redis.make({ url: "redis+cluster://127.0.0.1:1?namespace=billing?ttl=1m" }))
+      assert.match(error.message, /Misconfigured: .*namespace.*ttl/)
     }))
 
   for (const end of ["?family=4?namespace=a", "/0?family=0;namespace=a", "#namespace=a", "?family=4#x&namespace=a"]) {
-    it.live(`a url that ends with ${end} locks in the empty namespace, and the log warns`, () =>
+    it.live(`a url that ends with ${end} is refused, also by Redlock`, () =>
       Effect.gen(function*() {
-        const { server, visitor } = yield* start()
-        const url = server.url + end
-        const { lines } = yield* logged(Effect.flatMap(Redis.make({ url }), (made) => operations(made).acquire("a")))
-        assert.include(yield* visitor.keys, "lock::{k}")
-        assert.lengthOf(lines, 1)
-        assert.match(lines[0]!, /has an option (inside the value of family|after a #)\. It is used as written/)
-        assert.notInclude(lines[0], "namespace=a")
-        assert.deepStrictEqual(
-          (yield* logged(Redlock.make({ nodes: [url] }))).lines.filter((l) => l === lines[0]),
-          lines
-        )
+        const url = `redis://127.0.0.1:1${end}`
+        for (const made of [Redis.make({ url }), Redlock.make({ nodes: [url] })]) {
+          const { message } = yield* Effect.flip(made)
+          assert.match(message, /Misconfigured: .*has an option (inside the value of family|after a #), .* remove that/)
+          assert.notInclude(message, "namespace=a")
+        }
       }))
   }
 

@@ -37,7 +37,7 @@ const codes: ReadonlyArray<
     undefined,
     "memory:?operationTimeout=10s"
   ],
-  ["a swallowed option", ["a", ...sh("exit 7")], 7, /option namespace .*"\?ttl="/, "memory:?namespace=a?ttl=1m"],
+  ["a swallowed option", ["a", ...sh("exit 7")], 64, /option namespace .*"\?ttl="/, "memory:?namespace=a?ttl=1m"],
   ["a command that died of SIGTERM", ["a", ...sh("kill -TERM $$")], "SIGTERM"],
   ["a command that died of SIGINT", ["a", ...sh("kill -INT $$")], "SIGINT"],
   ["a command that died of SIGHUP", ["a", ...sh("kill -HUP $$")], "SIGHUP"],

@@ -36,7 +36,7 @@ describe(`random spellings (${sampleLabel})`, () => {
       const plain = option === "directory" ? `/${name}` : option === "objectPrefix" ? `x${name}x/` : name
       const wrap = (inner: string): string => draw.of(around).join(inner)
       const value = wrap(wrap(plain)) + draw.of(["", " # a \"comment\""])
-      assert.deepInclude(findMisspelling(option, value), { intended: plain }, JSON.stringify(value))
+      assert.deepInclude(findMisspelling(option, value), { intended: plain, isLeftover: true }, JSON.stringify(value))
     }
   })
 

@@ -1,7 +1,7 @@
-/** Which spellings of a location are odd, and the warnings about them. */
+/** Which spellings of a location are odd, and which of those are refused. */
 import { assert, describe, it } from "@effect/vitest"
-import { ConfigProvider, Effect } from "effect"
-import { type LocationOption, warnOfSpelling } from "../../../../src/backends/support/options/spelling.ts"
+import { ConfigProvider, Effect, Result } from "effect"
+import { checkSpelling, type LocationOption } from "../../../../src/backends/support/options/spelling.ts"
 import { logged } from "../../../support/logged.ts"
 
 const options: ReadonlyArray<LocationOption> = [
@@ -10,61 +10,80 @@ const options: ReadonlyArray<LocationOption> = [
   "keyPrefix",
   "directory",
   "table",
-  "database"
+  "database",
+  "collection"
 ]
 
-const linesOf = (...given: Parameters<typeof warnOfSpelling>) =>
-  Effect.map(logged(warnOfSpelling(...given)), ({ lines }) => lines)
+/** The warnings, or else the refusal. */
+const linesOf = (...given: Parameters<typeof checkSpelling>) =>
+  Effect.map(
+    logged(checkSpelling(...given)),
+    ({ lines, result }) => Result.isFailure(result) ? [...lines, `refused: ${result.failure.detail}`] : lines
+  )
 
 describe("an odd spelling", () => {
   const odd: ReadonlyArray<readonly [LocationOption, value: string, oddity: string, remedy: string]> = [
-    ["namespace", "\"billing\"", "quotes", "Write billing"],
-    ["namespace", "'billing", "quotes", "Write billing"],
-    ["namespace", "“billing”", "quotes", "Write billing"],
-    ["namespace", "\"\"", "quotes", "Leave it out"],
-    ["namespace", "billing  ", "a space at its start or end", "Write billing"],
-    ["namespace", "\" billing\" # ours", "a comment and quotes and a space at its start or end", "Write billing"],
-    ["namespace", "billing;", "a comma or semicolon at its end", "Write billing"],
-    ["namespace", "\ufeffbilling", "a byte order mark", "Write billing"],
-    ["namespace", "bil\u200bling", "an invisible character", "Write billing"],
-    ["namespace", "billing\u200d", "an invisible character", "Write billing"],
-    ["namespace", "my\u00a0app", "an unusual space", "Write my app"],
-    ["namespace", "my%20app", "percent-encoding", "Write my app"],
-    ["namespace", "cafe\u0301", "letters that are not in Unicode's form NFC", "Write caf\u00e9"],
-    ["namespace", "billing/", "a slash at its start or end", "Write billing"],
-    ["namespace", "/billing", "a slash at its start or end", "Write billing"],
-    ["namespace", "eu//billing", "a doubled slash", "Write eu/billing"],
+    ["namespace", "\"billing\"", "quotes", "write billing"],
+    ["namespace", "'billing", "quotes", "write billing"],
+    ["namespace", "“billing”", "quotes", "write billing"],
+    ["namespace", "\"\"", "quotes", "leave it out"],
+    ["namespace", "billing  ", "a space at its start or end", "write billing"],
+    ["namespace", "\" billing\" # ours", "a comment and quotes and a space at its start or end", "write billing"],
+    ["namespace", "billing;", "a comma or semicolon at its end", "write billing"],
+    ["namespace", "\ufeffbilling", "a byte order mark", "write billing"],
+    ["namespace", "bil\u200bling", "an invisible character", "write billing"],
+    ["namespace", "billing\u200d", "an invisible character", "write billing"],
+    ["namespace", "my\u00a0app", "an unusual space", "write my app"],
+    ["namespace", "my%20app", "percent-encoding", "write my app"],
+    ["namespace", "cafe\u0301", "letters that are not in Unicode's form NFC", "write caf\u00e9"],
+    ["namespace", "billing/", "a slash at its start or end", "write billing"],
+    ["namespace", "/billing", "a slash at its start or end", "write billing"],
+    ["namespace", "eu//billing", "a doubled slash", "write eu/billing"],
     ...["${APP}", "app-$STAGE", "$app", "$(APP)", "{{ app }}", "%APP%", "app-undefined"].map((value) =>
-      ["namespace", value, "a variable that was not expanded", "Write the variable's value"] as const
+      ["namespace", value, "a variable that was not expanded", "write the variable's value"] as const
     ),
-    ["objectPrefix", "locks", "no slash at its end", "Write locks/"],
-    ["objectPrefix", "app/v2", "no slash at its end", "Write app/v2/"],
-    ["objectPrefix", "\"locks\"", "quotes and no slash at its end", "Write locks/"],
-    ["objectPrefix", "locks//", "a doubled slash", "Write locks/"],
-    ["objectPrefix", "./locks/", "./ in it", "Write locks/"],
-    ["keyPrefix", "app:\r", "a carriage return", "Write app:"],
-    ["table", "\"jobs\".\"locks\"", "quotes", "Write jobs.locks"],
-    ["database", "'app'", "quotes", "Write app"],
-    ["directory", "\"/var/lock/app\"", "quotes", "Write /var/lock/app"],
-    ["directory", "/var/lock/app\n", "an invisible character", "Write /var/lock/app"],
-    ["directory", "~/locks", "a ~ that was not expanded", "Write an absolute path"],
-    ["directory", "/~/locks", "a ~ that was not expanded", "Write an absolute path"],
-    ["directory", "var/lock/app", "a relative path", "Write an absolute path"],
-    ["directory", "$HOME/locks", "a variable that was not expanded", "Write the variable's value"]
+    ["objectPrefix", "locks", "no slash at its end", "write locks/"],
+    ["objectPrefix", "app/v2", "no slash at its end", "write app/v2/"],
+    ["objectPrefix", "\"locks\"", "quotes and no slash at its end", "write locks/"],
+    ["objectPrefix", "locks//", "a doubled slash", "write locks/"],
+    ["objectPrefix", "./locks/", "./ in it", "write locks/"],
+    ["keyPrefix", "app:\r", "a carriage return", "write app:"],
+    ["table", "\"jobs\".\"locks\"", "quotes", "write jobs.locks"],
+    ["database", "'app'", "quotes", "write app"],
+    ["directory", "\"/var/lock/app\"", "quotes", "write /var/lock/app"],
+    ["directory", "/var/lock/app\n", "an invisible character", "write /var/lock/app"],
+    ["directory", "~/locks", "a ~ that was not expanded", "write an absolute path"],
+    ["directory", "/~/locks", "a ~ that was not expanded", "write an absolute path"],
+    ["directory", "var/lock/app", "a relative path", "write an absolute path"],
+    ["directory", "$HOME/locks", "a variable that was not expanded", "write the variable's value"]
   ]
+  const mayBeDeliberate = new Set([
+    "percent-encoding",
+    "letters that are not in Unicode's form NFC",
+    "a slash at its start or end",
+    "a doubled slash",
+    "no slash at its end",
+    "./ in it",
+    "a relative path"
+  ])
   for (const [option, value, oddity, remedy] of odd) {
-    it.effect(`the warning about ${option} ${JSON.stringify(value)} names the mistake and its remedy`, () =>
+    const isRefused = !mayBeDeliberate.has(oddity)
+    it.effect(`${option} ${JSON.stringify(value)} ${isRefused ? "is refused" : "gets a warning"}, with both remedies`, () =>
       Effect.gen(function*() {
         const lines = yield* linesOf(option, value)
         assert.lengthOf(lines, 1)
-        assert.include(lines[0], ` has ${oddity}. It is used as written`)
-        assert.include(lines[0], `. ${remedy} instead, in all processes together`)
+        assert.strictEqual(lines[0]!.startsWith("refused: "), isRefused)
+        assert.include(lines[0], ` has ${oddity}${isRefused ? ", so it would not exclude" : ". It is used as written"}`)
+        assert.include(
+          lines[0],
+          `set EFFECT_LOCK_ACCEPT_SPELLING=${option}. Otherwise stop all processes, and ${remedy}`
+        )
       }))
   }
 })
 
-describe("a warning", () => {
-  it.effect("an ordinary spelling causes no warning", () =>
+describe("the check of a spelling", () => {
+  it.effect("an ordinary spelling passes without a warning", () =>
     Effect.gen(function*() {
       const meant: Readonly<Record<LocationOption, ReadonlyArray<string>>> = {
         namespace: [
@@ -84,7 +103,8 @@ describe("a warning", () => {
         keyPrefix: ["", "app", "app:", "{app}:", "app/"],
         directory: ["/var/lock/app", "/var//lock/app/", "./locks", "../locks", ".", "C:\\Users\\RUNNER~1\\locks"],
         table: ["effect_lock", "jobs.Locks", "app$locks"],
-        database: ["app"]
+        database: ["app", "/var/lib/app/locks.db"],
+        collection: ["effect_lock"]
       }
       for (const option of options) {
         for (const value of meant[option]) assert.deepStrictEqual(yield* linesOf(option, value), [], value)
@@ -95,14 +115,14 @@ describe("a warning", () => {
     Effect.gen(function*() {
       assert.deepStrictEqual(yield* linesOf("objectPrefix", "locks"), [
         "objectPrefix \"locks\" has no slash at its end. It is used as written: the objects' names begin with "
-        + "\"locksn-\". Write locks/ instead, in all processes together: two spellings do not exclude each other. "
-        + "To keep it, set EFFECT_LOCK_ACCEPT_SPELLING=objectPrefix"
+        + "\"locksn-\". Two spellings do not exclude each other. To keep using the locks under this spelling, set "
+        + "EFFECT_LOCK_ACCEPT_SPELLING=objectPrefix. Otherwise stop all processes, and write locks/ instead"
       ])
-      assert.include((yield* linesOf("directory", "~/a", "/srv/~/a"))[0], "the locks are in \"/srv/~/a\"")
+      assert.include((yield* linesOf("directory", "a", "/srv/a"))[0], "the locks are in \"/srv/a\"")
       assert.include((yield* linesOf("namespace", "a\u200bb\u00a0"))[0], "\"a\\u{200b}b\\u{a0}\"")
     }))
 
-  it.effect("a warning shows no secret", () =>
+  it.effect("no message shows a secret", () =>
     Effect.gen(function*() {
       const values = [
         "\"redis://:s3cr3t@host\"",
@@ -121,11 +141,14 @@ describe("a warning", () => {
       }
     }))
 
-  it.effect("EFFECT_LOCK_ACCEPT_SPELLING silences only the options that it lists", () =>
+  it.effect("EFFECT_LOCK_ACCEPT_SPELLING accepts only the options that it lists, and the advice keeps those", () =>
     Effect.gen(function*() {
       assert.isEmpty(yield* linesOf("objectPrefix", "locks"))
-      assert.isEmpty(yield* linesOf("directory", "locks"))
-      assert.lengthOf(yield* linesOf("namespace", "app "), 1)
+      assert.isEmpty(yield* linesOf("directory", "~/locks"))
+      assert.match(
+        (yield* linesOf("namespace", "app "))[0]!,
+        /^refused: .*SPELLING=objectPrefix,directory,namespace\. /
+      )
     }).pipe(Effect.provideService(
       ConfigProvider.ConfigProvider,
       ConfigProvider.fromUnknown({ EFFECT_LOCK_ACCEPT_SPELLING: "objectPrefix, directory" })
