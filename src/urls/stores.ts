@@ -5,7 +5,6 @@ import * as Config from "effect/Config"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
-import { warning } from "../internal/contract/optionWarnings.ts"
 import { refuseHiddenVariables } from "../internal/contract/strayEnvPrefix.ts"
 import type { Options as AzureBlobOptions } from "../layers/AzureBlob.ts"
 import type { Options as DynamoDbOptions } from "../layers/DynamoDb.ts"
@@ -69,13 +68,20 @@ export const mongodbOptions = (address: Address): Effect.Effect<MongoDbOptions, 
     const hasPassword = Object.hasOwn(options, nameAsWritten("tlsCertificateKeyFilePassword"))
     const driverOption = (name: string) => text(address, nameAsWritten(name))
     const tls = driverOption("tls") ?? driverOption("ssl") ?? (scheme === "mongodb+srv" ? "true" : undefined)
-    if (tls === undefined) yield* warnOfUnusedTlsOptions(address)
+    if (tls === undefined) yield* refuseUnusedTlsOptions(address)
     const isVerified = tls === "true"
       && ["tlsInsecure", "tlsAllowInvalidCertificates"].every((name) => (driverOption(name) ?? "false") === "false")
       && driverOption("rejectUnauthorized") === undefined
     const pem = yield* pemOf(address, { ca: nameAsWritten("tlsCAFile"), cert, key: cert }, !hasPassword, isVerified)
-    const files = Object.keys(pem).length === 0 ? undefined : asLazyArrays(pem)
-    return { url, options: files, collection: text(address, "collection") }
+    // Without an explicit value, NODE_TLS_REJECT_UNAUTHORIZED could turn off the check that the URL asks for.
+    const asksForCheck = isVerified && (driverOption("tlsAllowInvalidHostnames") === "false"
+      || ["tlsCAFile", "tlsCRLFile", "servername"].some((name) => driverOption(name) !== undefined))
+    const settings = { ...asLazyArrays(pem), ...(asksForCheck && { rejectUnauthorized: true }) }
+    return {
+      url,
+      options: Object.keys(settings).length === 0 ? undefined : settings,
+      collection: text(address, "collection")
+    }
   })
 
 export const nats: Open = (address, common) =>
@@ -114,15 +120,14 @@ export const azblobOptions = (address: Address): Effect.Effect<AzureBlobOptions,
 // -----------------------------------------------------------------------------
 
 // MongoDB's driver does not turn TLS on because a URL names a certificate. It would send everything in plain text.
-const warnOfUnusedTlsOptions = ({ options }: Address): Effect.Effect<void> =>
-  warning((warn) => {
-    const written = new Set(Object.keys(options).map((name) => name.toLowerCase()))
-    const name = mongodbTlsFiles.find((name) => written.has(name.toLowerCase()))
-    if (name === undefined) return
-    warn(
-      `option ${name} of the lock URL has no effect, because the connection to MongoDB is not encrypted: add tls=true`
-    )
-  })
+const refuseUnusedTlsOptions = ({ options }: Address): Effect.Effect<void, Misconfigured> => {
+  const written = new Set(Object.keys(options).map((name) => name.toLowerCase()))
+  const name = mongodbTlsFiles.find((name) => written.has(name.toLowerCase()))
+  if (name === undefined) return Effect.void
+  const detail =
+    `mongodb: option ${name} does not turn TLS on. Add tls=true, or tls=false to connect without encryption`
+  return Effect.fail(new Misconfigured({ detail }))
+}
 
 const mongodbTlsFiles: ReadonlyArray<string> = ["tlsCAFile", "tlsCertificateKeyFile", "tlsCRLFile"]
 

@@ -104,8 +104,10 @@ describe.skipIf(!isInstalled("openssl"))("the URLs of hosting services", { concu
     it.live.skipIf(!isThere)(`a URL from ${service} works unchanged`, () =>
       Effect.gen(function*() {
         const hostAndPort = `127.0.0.1:${yield* port(new URL(url).pathname.slice(1))}`
+        // A public authority signs the real service's certificate.
+        const root = url.includes("channel_binding=require") ? `&sslrootcert=${(yield* files).cert}` : ""
         const locks = () =>
-          FromUrl.layer(url.replace(/(?<=@)[^/?]+/, hostAndPort) as FromUrl.LockUrl, {
+          FromUrl.layer(url.replace(/(?<=@)[^/?]+/, hostAndPort) + root as FromUrl.LockUrl, {
             defaults: { ttl: "5 minutes", operationTimeout: "1 minute" }
           })
         yield* Effect.gen(function*() {
@@ -137,26 +139,21 @@ describe.skipIf(!isInstalled("openssl") || !kinds["postgres"]!.isThere)("the opt
     return `postgres://postgres@${host}:${ports[target]}/options?${query.replace("FILE", (yield* files).cert)}`
   })
 
-  const bindings = [
-    ["127.0.0.1", "pooler", "channel_binding=require&sslmode=require", 1],
-    ["127.0.0.1", "pooler", "channel_binding=require&sslmode=disable", 1],
-    ["127.0.0.1", "server", "channel_binding=require", 1],
-    ["localhost", "pooler", "channel_binding=require&sslmode=verify-ca&sslrootcert=FILE", 1],
-    ["127.0.0.1", "pooler", "channel_binding=require&sslmode=no-verify&sslrootcert=FILE", 0],
-    ["127.0.0.1", "pooler", "channel_binding=require&sslmode=verify-full&sslrootcert=FILE", 0],
-    ["127.0.0.1", "pooler", "channel_binding=prefer&sslmode=require", 0]
-  ] as const
-  for (const [host, target, query, warnings] of bindings) {
-    it.live(`${query} works on the ${target} at ${host}, ${warnings === 0 ? "without a" : "with one"} warning`, () =>
-      Effect.gen(function*() {
-        const { lines, outcome } = yield* tryUrl(yield* urlOf(host, target, `${query}&pgbouncer=true`))
-        assert.strictEqual(outcome, "the lock")
-        assert.lengthOf(lines, warnings)
-        for (const line of lines) assert.match(line, /the channel is not bound.*sslmode=verify-full/)
-      }))
-  }
+  it.live.each([
+    "channel_binding=require&sslmode=no-verify&sslrootcert=FILE",
+    "channel_binding=require&sslmode=verify-full&sslrootcert=FILE",
+    "channel_binding=prefer&sslmode=require"
+  ])("%s works without a warning", (query) =>
+    Effect.gen(function*() {
+      const url = yield* urlOf("127.0.0.1", "pooler", `${query}&pgbouncer=true`)
+      assert.deepStrictEqual(yield* tryUrl(url), { lines: [], outcome: "the lock" })
+    }))
 
   const demands = [
+    ["127.0.0.1", "pooler", "channel_binding=require&sslmode=require", /is not trusted.* remove channel_binding/],
+    ["127.0.0.1", "pooler", "channel_binding=require&sslmode=disable", /certificate is not trusted/],
+    ["127.0.0.1", "server", "channel_binding=require", /does not offer TLS/],
+    ["localhost", "pooler", "channel_binding=require&sslmode=verify-ca&sslrootcert=FILE", /does not match this host/],
     ["127.0.0.1", "pooler", "sslaccept=strict", /certificate is not trusted/],
     ["localhost", "pooler", "sslaccept=strict&sslmode=require&sslrootcert=FILE", /does not match this host name/],
     ["localhost", "pooler", "sslaccept=strict&sslmode=require&sslcert=FILE", /does not match this host name/],

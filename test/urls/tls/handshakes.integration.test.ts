@@ -1,13 +1,10 @@
 /** The TLS handshake of each scheme: the name that it sends, and what users learn of a certificate that is wrong. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Layer, Logger, Redacted } from "effect"
+import { Effect, Layer } from "effect"
 import { Lock, withLock } from "effect-lock"
-import * as FromUrl from "effect-lock/fromUrl"
-import { writeFileSync } from "node:fs"
 import { connect, type Socket } from "node:net"
-import { createSecureContext, TLSSocket } from "node:tls"
-import { logged } from "../../support/logged.ts"
-import { type Certificate, certificateFor, filesOf } from "../../support/servers/certificate.ts"
+import { TLSSocket } from "node:tls"
+import { certificateFor, filesOf } from "../../support/servers/certificate.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { server } from "../../support/servers/connectionFailures.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
@@ -15,56 +12,10 @@ import { redisServer } from "../../support/servers/RedisServer.ts"
 import { handshakeReply, respServer } from "../../support/servers/respServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { until } from "../../support/until.ts"
+import { firstReport, kubeconfigFor, layerOf, tlsServer } from "./tlsServer.ts"
 
 const forThisMachine = certificateFor("IP:127.0.0.1,DNS:localhost")
 const own = oncePerFile(forThisMachine)
-
-const layerOf = (url: string) => FromUrl.layer(Redacted.make(url))
-
-/** Starts TLS as the server of this URL would, and records the names that clients send. */
-const tlsServer = Effect.fnUntraced(function*(url: string, certificate: Certificate) {
-  const names = new Set<string>()
-  const secureContext = createSecureContext(certificate)
-  const SNICallback = (name: string, done: (error: null) => void) => {
-    names.add(name)
-    done(null)
-  }
-  const { port } = yield* server((socket) => {
-    const secure = () => new TLSSocket(socket, { isServer: true, secureContext, SNICallback }).on("error", () => {})
-    const info = { server_id: "a", version: "2.10.0", proto: 1, max_payload: 1_000_000, tls_required: true }
-    if (url.startsWith("nats")) socket.write(`INFO ${JSON.stringify(info)}\r\n`, secure)
-    else if (url.startsWith("postgres")) socket.once("data", () => socket.write("S", secure))
-    else secure()
-  })
-  return { names, port }
-})
-
-/** What a caller hears first: its error, or a line in the log. */
-const firstReport = (url: string) =>
-  Effect.gen(function*() {
-    const { promise, resolve } = Promise.withResolvers<string>()
-    yield* Lock.guard(Effect.void, "k").pipe(
-      Effect.provide(layerOf(url)),
-      Effect.catch(({ message }) => Effect.sync(() => resolve(message))),
-      Effect.provide(Logger.layer([Logger.make(({ message }) => resolve(String(message)))])),
-      Effect.forkScoped
-    )
-    return yield* Effect.promise(() => promise)
-  })
-
-/** A kubeconfig for the API server at `host`, beside the file `neighbour`. */
-const kubeconfigFor = (host: string, neighbour: string): string => {
-  const config = {
-    apiVersion: "v1",
-    kind: "Config",
-    "current-context": "c",
-    clusters: [{ name: "c", cluster: { server: `https://${host}` } }],
-    users: [{ name: "u", user: { token: "t" } }],
-    contexts: [{ name: "c", context: { cluster: "c", user: "u" } }]
-  }
-  writeFileSync(`${neighbour}.config`, JSON.stringify(config))
-  return `${neighbour}.config`
-}
 
 const longTimeouts = "ttl=5m&operationTimeout=1m"
 
@@ -118,17 +69,13 @@ describe.skipIf(!isInstalled("openssl"))("a TLS handshake", () => {
       }))
   }
 
-  it.live("needs tls=true in a mongodb: URL, and the log says so if the URL only names a certificate", () =>
+  it.live("needs tls=true in a mongodb: URL, so a URL that only names a certificate is refused", () =>
     Effect.gen(function*() {
       const [{ cert }, port] = [yield* other, yield* closedPort]
-      const linesOf = (query: string) =>
-        Effect.map(logged(Layer.build(layerOf(`mongodb://127.0.0.1:${port}/d?${query}`))), ({ lines }) => lines.join())
-      assert.match(yield* linesOf(`tlsCAFile=${cert}`), /option tlsCAFile of the lock URL has no effect.*tls=true/)
-      for (
-        const query of ["", `tls=true&tlsCAFile=${cert}`, `SSL=true&tlsCAFile=${cert}`, `tls=false&tlsCAFile=${cert}`]
-      ) {
-        assert.strictEqual(yield* linesOf(query), "", query)
-      }
+      const build = (query: string) => Layer.build(layerOf(`mongodb://127.0.0.1:${port}/d?${query}`))
+      const { message } = yield* Effect.flip(build(`tlsCAFile=${cert}`))
+      assert.match(message, /Misconfigured: .*tlsCAFile does not turn TLS on. Add tls=true, or tls=false/)
+      for (const tls of ["tls=true", "SSL=true", "tls=false"]) yield* build(`${tls}&tlsCAFile=${cert}`)
     }))
 
   it.live("names no IP address", () =>

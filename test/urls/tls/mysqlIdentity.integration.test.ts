@@ -8,6 +8,7 @@ import { mysqlClient, on } from "../../support/backends/sqlClients.ts"
 import { certificateFor, filesOf } from "../../support/servers/certificate.ts"
 import { mariadbServer } from "../../support/servers/MariadbServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { withVariables } from "../../support/servers/variables.ts"
 
 /** Starts a server with a trusted certificate for `name`. Returns a read, by default through 127.0.0.1. */
 const serverNamed = Effect.fnUntraced(function*(name: string) {
@@ -35,8 +36,9 @@ describe.skipIf(lacksPrograms)("a mysql: URL with an IP address", () => {
       assert.deepStrictEqual(yield* read(verifyIdentity), [])
     }))
 
-  it.live("refuses a certificate for localhost", () =>
+  it.live("refuses a certificate for localhost, whatever NODE_TLS_REJECT_UNAUTHORIZED says", () =>
     Effect.gen(function*() {
+      yield* withVariables({ NODE_TLS_REJECT_UNAUTHORIZED: "0" })
       const read = yield* serverNamed("DNS:localhost")
       assert.deepStrictEqual(yield* read("ssl-mode=VERIFY_CA&ca=FILE"), [])
       const { message } = yield* Effect.flip(read(verifyIdentity))

@@ -120,7 +120,9 @@ describe.skipIf(!hasPostgres || !existsSync(psql) || !isInstalled("openssl"))("P
       yield* configure(["hostnossl trust"], "on")
       const root = `sslrootcert=${data}/server.crt`
       assert.strictEqual(yield* byLocks("app", `sslmode=prefer&${root}`), "plain")
-      for (const query of [root, `sslmode=verify-ca&${root}`, "sslmode=no-verify", "sslmode=require", "ssl=true"]) {
+      for (
+        const query of [root, `sslmode=verify-ca&${root}`, "sslmode=no-verify", "sslmode=require", `ssl=true&${root}`]
+      ) {
         assert.match(yield* byLocks("app", query), /^Unauthorized: .*\(28000\)/, query)
       }
     }))

@@ -2,6 +2,7 @@
  * The TLS settings of our own HTTP clients.
  */
 import { withoutUndefined } from "../../../internal/contract/withoutUndefined.ts"
+import { requestedCheck } from "../connection/certificateCheck.ts"
 
 /** TLS settings, named as in Node's `tls.connect`. */
 export interface TlsOptions {
@@ -18,8 +19,11 @@ export interface TlsOptions {
 export const isSame = (a: TlsOptions, b: TlsOptions): boolean =>
   tlsOptionNames.every((name) => String(a[name]) === String(b[name]))
 
-/** Only the settings that are given, so that the others keep their defaults. */
-export const givenSettings = (tls: TlsOptions): Record<string, unknown> => withoutUndefined(tls)
+/** Only the settings that are given, and the check that they ask for, so that the others keep their defaults. */
+export const givenSettings = (tls: TlsOptions): Record<string, unknown> => ({
+  ...requestedCheck(tls),
+  ...withoutUndefined(tls)
+})
 
 /** Detects a file that is empty during a rotation. With an empty `ca`, Node would trust its default CAs instead. */
 export const hasEmptyPem = ({ ca, cert, key }: TlsOptions): boolean => [ca, cert, key].some((pem) => pem?.length === 0)

@@ -1,5 +1,5 @@
 /** The forms in which people save CA certificates. */
-import { assert, describe, it, vi } from "@effect/vitest"
+import { assert, describe, it } from "@effect/vitest"
 import { Effect, Schema } from "effect"
 import { X509Certificate } from "node:crypto"
 import { caCertificatesToPem, checkCaCertificates } from "../../../../src/backends/support/connection/caCertificates.ts"
@@ -44,15 +44,11 @@ describe.skipIf(!isInstalled("openssl"))("a file of two CA certificates", () => 
       assert.isTrue(yield* isRefused(hidden))
     }))
 
-  it.effect("a key or half a certificate trusts nobody, unless Node's check is off; an empty file leaves it to Node", () =>
+  it.effect("a key or half a certificate trusts nobody, and an empty file leaves it to Node", () =>
     Effect.gen(function*() {
       const [{ cert, key }] = yield* made
       const verdicts = Effect.forEach([key, cert.subarray(0, 200), cert, ""], isRefused)
       assert.deepStrictEqual(yield* verdicts, [true, true, false, false])
-      vi.stubEnv("NODE_TLS_REJECT_UNAUTHORIZED", "0")
-      const unchecked = yield* verdicts
-      vi.unstubAllEnvs()
-      assert.notInclude(unchecked, true)
     }))
 
   it.effect.prop("any other bytes are no CA certificate", {
