@@ -16,6 +16,7 @@ import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
 import { operationsWith } from "../../support/backends/operations.ts"
 import { knowingNoParts, stranger } from "../../support/backends/versionWithoutParts.ts"
 import { immediately } from "../../support/immediately.ts"
+import { acceptOddSpellings } from "../../support/servers/variables.ts"
 import { sized } from "../../support/size.ts"
 import { DistantStore } from "./distantStore.ts"
 
@@ -404,6 +405,7 @@ describe("one record", () => {
       const memory = Object.assign(new MemoryRecords(), { tellsTime: true })
       yield* TestClock.adjust("20000 days")
       const [key, id] = ["\"".repeat(512), (index: number) => String(index).padStart(32, "0")]
+      yield* acceptOddSpellings
       const a = yield* open(memory.store(), { permits: 1000, limit: 1_000_000 }, key, key)
       yield* all(Array.from({ length: 32 }, (_, index) => a.release(id(1000 + index))))
       const more = (index: number) => ({ metadata: { a: "€".repeat(index < 4 ? 1362 : 80) }, ttl: Duration.days(10) })

@@ -2,11 +2,12 @@
  * The SQL layer's options, its table, and its use inside transactions, on SQLite.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Logger, Option, Stream } from "effect"
+import { Duration, Effect, Exit, Option, Stream } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import { locksOn, on } from "../../support/backends/sqlClients.ts"
 import { sqliteDatabase } from "../../support/backends/sqlDatabases.ts"
+import { acceptOddSpellings } from "../../support/servers/variables.ts"
 
 /** Two clients of an empty database. */
 const two = Effect.flatMap(sqliteDatabase, (open) => Effect.all([open, open]))
@@ -86,6 +87,7 @@ describe("the lock table", () => {
   it.live("the table can have any name, which is never read as SQL", () =>
     Effect.gen(function*() {
       const [client, other] = yield* two
+      yield* acceptOddSpellings
       const table = "a \"quoted\"; DROP TABLE x; --"
       yield* on(client)(Sql.migrate({ table }))
       yield* on(client)(Sql.migrate({ table }))
@@ -95,7 +97,7 @@ describe("the lock table", () => {
         Stream.runCollect(Lock.list()).pipe(Effect.provideService(LockBackend, others))
       ))
       assert.deepStrictEqual(held.map(({ key }) => key), ["k"])
-    }).pipe(Effect.provide(Logger.layer([]))))
+    }))
 })
 
 describe("a transaction on the layer's only connection", () => {

@@ -24,10 +24,15 @@ import { etcdServer } from "../../support/servers/EtcdServer.ts"
 import { GcsServer } from "../../support/servers/GcsServer.ts"
 import { kubernetesServer } from "../../support/servers/KubernetesServer.ts"
 import { memcachedServer } from "../../support/servers/MemcachedServer.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { tcpAnswer } from "../../support/servers/tcpAnswer.ts"
+import { acceptOddSpellings } from "../../support/servers/variables.ts"
 import { sized } from "../../support/size.ts"
+
+// Concurrent tests share the environment.
+const oddSpellingsAccepted = oncePerFile(acceptOddSpellings)
 
 /** A server that also has data other than locks. */
 interface World {
@@ -225,6 +230,7 @@ for (const { locks: whole, name, program, start } of cases) {
         const { make, others } = yield* start
         const draw = new Draw(name.length)
         const pairs = pairsOf(draw, locks)
+        yield* oddSpellingsAccepted
         const services = new Map<string, Service>()
         for (const [space] of pairs) if (!services.has(space)) services.set(space, yield* make(space))
         const serviceOf = ([space]: Pair): Service => services.get(space)!

@@ -25,6 +25,7 @@ import { logged } from "../../../support/logged.ts"
 import { later, releases } from "../../../support/released/tables.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
+import { acceptOddSpellings } from "../../../support/servers/variables.ts"
 import { sized } from "../../../support/size.ts"
 import { inTime, until } from "../../../support/until.ts"
 import { backgroundLoad } from "../backgroundLoad.ts"
@@ -296,6 +297,7 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
     Effect.gen(function*() {
       const open = yield* database
       const [root, creator] = yield* Effect.all([open, open])
+      yield* acceptOddSpellings
       const locks = yield* process(open, { migrate: true, table: `public.a'b\\'$$"c` })
       const waiting = root`SELECT 1 FROM pg_stat_activity WHERE wait_event = 'advisory' AND query LIKE '%CREATE TABLE%'`
       const request = yield* creator.withTransaction(Effect.gen(function*() {
