@@ -36,6 +36,8 @@ describe("an odd spelling", () => {
     ["namespace", "my\u00a0app", "an unusual space", "write my app"],
     ["namespace", "my%20app", "percent-encoding", "write my app"],
     ["namespace", "cafe\u0301", "letters that are not in Unicode's form NFC", "write caf\u00e9"],
+    ["namespace", "ａｐｐ１", "full-width letters", "write app1"],
+    ["directory", "/cafe\u0301", "letters that are not in Unicode's form NFC", "write /caf\u00e9"],
     ["namespace", "billing/", "a slash at its start or end", "write billing"],
     ["namespace", "/billing", "a slash at its start or end", "write billing"],
     ["namespace", "eu//billing", "a doubled slash", "write eu/billing"],
@@ -59,7 +61,6 @@ describe("an odd spelling", () => {
   ]
   const mayBeDeliberate = new Set([
     "percent-encoding",
-    "letters that are not in Unicode's form NFC",
     "a slash at its start or end",
     "a doubled slash",
     "no slash at its end",
@@ -67,7 +68,7 @@ describe("an odd spelling", () => {
     "a relative path"
   ])
   for (const [option, value, oddity, remedy] of odd) {
-    const isRefused = !mayBeDeliberate.has(oddity)
+    const isRefused = !mayBeDeliberate.has(oddity) && !(option === "directory" && oddity.includes("NFC"))
     it.effect(`${option} ${JSON.stringify(value)} ${isRefused ? "is refused" : "gets a warning"}, with both remedies`, () =>
       Effect.gen(function*() {
         const lines = yield* linesOf(option, value)
