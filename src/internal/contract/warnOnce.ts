@@ -7,7 +7,7 @@ import { sharedReference } from "./copies.ts"
 import { logWarning } from "./log.ts"
 
 /**
- * Reports a warning about options. Each distinct `text` is logged only once. `details` returns extra text to append.
+ * Reports a warning. Each distinct `text` is logged only once. `details` returns extra text to append.
  *
  * @category models
  */
