@@ -10,8 +10,7 @@ const options: ReadonlyArray<LocationOption> = [
   "keyPrefix",
   "directory",
   "table",
-  "database",
-  "collection"
+  "database"
 ]
 
 /** The warnings, or else the refusal. */
@@ -104,8 +103,7 @@ describe("the check of a spelling", () => {
         keyPrefix: ["", "app", "app:", "{app}:", "app/"],
         directory: ["/var/lock/app", "/var//lock/app/", "./locks", "../locks", ".", "C:\\Users\\RUNNER~1\\locks"],
         table: ["effect_lock", "jobs.Locks", "app$locks"],
-        database: ["app", "/var/lib/app/locks.db"],
-        collection: ["effect_lock"]
+        database: ["app", "/var/lib/app/locks.db"]
       }
       for (const option of options) {
         for (const value of meant[option]) assert.deepStrictEqual(yield* linesOf(option, value), [], value)
