@@ -28,6 +28,7 @@ describe("an odd spelling", () => {
     ["namespace", "\"\"", "quotes", "leave it out"],
     ["namespace", "billing  ", "a space at its start or end", "write billing"],
     ["namespace", "\" billing\" # ours", "a comment and quotes and a space at its start or end", "write billing"],
+    ["namespace", "billingPORT=3000", "another variable in it", "write the env file with Unix line ends"],
     ["namespace", "billing;", "a comma or semicolon at its end", "write billing"],
     ["namespace", "\ufeffbilling", "a byte order mark", "write billing"],
     ["namespace", "bil\u200bling", "an invisible character", "write billing"],
@@ -99,7 +100,7 @@ describe("the check of a spelling", () => {
           "👩‍💻",
           "می‌شود"
         ],
-        objectPrefix: ["", "locks/", "a/b/", "app-", "app:", "app_", "app.", "env=prod/", "app="],
+        objectPrefix: ["", "locks/", "a/b/", "app-", "app:", "app_", "app.", "env=prod/", "a/ENV=prod/", "app="],
         keyPrefix: ["", "app", "app:", "{app}:", "app/"],
         directory: ["/var/lock/app", "/var//lock/app/", "./locks", "../locks", ".", "C:\\Users\\RUNNER~1\\locks"],
         table: ["effect_lock", "jobs.Locks", "app$locks"],
