@@ -196,6 +196,10 @@ describe.skipIf(!hasPostgres)("a fence in PostgreSQL", () => {
       assert.strictEqual(yield* limit, "0")
       const refusal = yield* Effect.flip(Effect.sandbox(registerOn(sql, { idleLimit: 0 })))
       assert.match(Cause.pretty(refusal), /idleLimit must be a duration above 0/)
+      const misspelt = { tabel: "fences" } as SqlFence.Options
+      for (const call of [Effect.asVoid(registerOn(sql, misspelt)), on(sql)(SqlFence.migrate(misspelt))]) {
+        assert.match(Cause.pretty(yield* Effect.flip(Effect.sandbox(call))), /tabel.*unknown option/)
+      }
     }).pipe(Effect.provide(Memory.layer())))
 
   it.live("a claim that has waited for 30 seconds warns of a paused holder, and goes on waiting", () =>
