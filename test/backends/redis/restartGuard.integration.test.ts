@@ -73,6 +73,8 @@ describe.skipIf(!isInstalled("redis-server"))("the restart guard", () => {
         }).pipe(Effect.provide(Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])))
         assert.lengthOf(lines, 1)
         assert.match(lines[0]!, /has lost writes.*appendfsync always.*\?restartGuard=false/)
+        // Redis ignores its snapshot if it starts with `appendonly yes`, so a reader must not just edit and restart.
+        assert.match(lines[0]!, /CONFIG SET appendonly yes.*by a restart empties the server/)
         yield* TestClock.adjust(1)
         yield* use(locks, "k")
         yield* restart(server)
