@@ -166,6 +166,14 @@ describe.skipIf(!isInstalled("openssl") || !kinds["postgres"]!.isThere)("the opt
       }))
   }
 
+  it.live("a certificate for another name gets advice that keeps the check of its authority", () =>
+    Effect.gen(function*() {
+      const url = yield* urlOf("localhost", "pooler", "ssl=true&sslrootcert=FILE&pgbouncer=true")
+      const { outcome } = yield* tryUrl(url)
+      assert.match(outcome, /does not match this host name.*sslmode=verify-ca/)
+      assert.strictEqual((yield* tryUrl(`${url}&${/sslmode=[\w-]+/.exec(outcome)![0]}`)).outcome, "the lock")
+    }))
+
   it.live("Prisma's sslcert names the server's CA", () =>
     Effect.gen(function*() {
       const url = yield* urlOf("127.0.0.1", "pooler", "sslmode=require&sslaccept=strict&sslcert=FILE&pgbouncer=true")
