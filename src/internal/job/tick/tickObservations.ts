@@ -130,8 +130,8 @@ export class TickObservations<R> {
     this.isStandingBy = true
   }
 
-  /** Call this after breaking a cooldown. It has blocked every instance, so the tick was unfinished at `at`. */
-  onCooldownBroken(at: Lease.Stamp): void {
+  /** Notes that the tick was still unfinished at the time `at`. */
+  onUnfinished(at: Lease.Stamp): void {
     this.observedAt = at
   }
 }
