@@ -8,6 +8,7 @@ import { operations } from "../../../support/backends/redisLocks.ts"
 import { locksOn, on, onEveryConnection } from "../../../support/backends/sqlClients.ts"
 import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
+import { acceptOddSpellings } from "../../../support/servers/variables.ts"
 import { until } from "../../../support/until.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 
@@ -51,6 +52,7 @@ describeDatabase("createSchema on PostgreSQL", hasPostgres, () => {
     it.live(`${name} creates a schema of any name`, () =>
       Effect.gen(function*() {
         const root = yield* (yield* database)
+        yield* acceptOddSpellings
         const schema = `A'b\\'$$"c; é`
         for (const last of ["one", "two"]) yield* migrate(root, { table: `${schema}.${last}`, createSchema: true })
         assert.deepStrictEqual(yield* schemasOf(root), [schema])

@@ -10,6 +10,7 @@ import { on, postgresClient, rewriting } from "../../../support/backends/sqlClie
 import { logged } from "../../../support/logged.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer } from "../../../support/servers/PostgresServer.ts"
+import { acceptOddSpellings } from "../../../support/servers/variables.ts"
 
 const root = oncePerFile(Effect.orDie(Effect.gen(function*() {
   const sql = yield* postgresClient((yield* postgresServer()).port)
@@ -99,6 +100,7 @@ describe.skipIf(!hasPostgres)("a new table on PostgreSQL", () => {
   for (const [index, [way, create]] of Object.entries(creations).entries()) {
     it.live(`of ${way} is closed to visitors, but keeps other roles' default grants and all later ones`, () =>
       Effect.gen(function*() {
+        yield* acceptOddSpellings
         const [sql, schema] = [yield* root, `supabase${index}`]
         yield* sql`CREATE SCHEMA ${sql(schema)}`
         yield* sql`ALTER DEFAULT PRIVILEGES IN SCHEMA ${sql(schema)} GRANT ALL ON TABLES TO anon, app, authenticated`

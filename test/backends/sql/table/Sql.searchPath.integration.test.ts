@@ -123,7 +123,8 @@ describeDatabase("a second lock table in PostgreSQL", hasPostgres, () => {
           Effect.flatMap(
             sql.withTransaction(Effect.gen(function*() {
               yield* Sql.migrate()
-              return yield* Effect.tap(Effect.forkChild(refusalOf("web", migration)), until("the second waits", waits))
+              const second = yield* Effect.forkChild(Lock.detached(refusalOf("web", migration)))
+              return yield* Effect.as(until("the second waits", waits), second)
             })),
             Fiber.join
           ))
