@@ -245,7 +245,10 @@ export const complaintsAbout = (
     // It loads its driver first, so that no lease runs out meanwhile.
     const can = yield* version.send("can", { url })
     const loadedAt = performance.now()
-    yield* write(moved(prolonged(stored), secondsSince(at)))
+    const age = secondsSince(at)
+    yield* write(moved(prolonged(stored), age))
+    // A handle of Memcached contains its record, which a renewal compares with the stored one.
+    const asLoaded = (known: Known) => url.startsWith("memcached:") ? moved([known], age)[0] as Known : known
     const refresh = (key: string) =>
       Effect.suspend(() => write(moved(reservationsIn(stored, key), secondsSince(at) + 4)))
     const complaints: Array<string> = []
@@ -338,7 +341,7 @@ export const complaintsAbout = (
         })
     }
     const trials = [
-      ...Object.entries(locks).map(([state, known]) => [state, checksByState[state]!(known)] as const),
+      ...Object.entries(locks).map(([state, known]) => [state, checksByState[state]!(asLoaded(known))] as const),
       ...Object.entries(can.parts ? parts : {}).map(([state, all]) =>
         [state, checkParts(version, url, state, all, check, refresh(state))] as const
       ),
