@@ -80,7 +80,7 @@ describe("the script that locks itself", { concurrent: true }, () => {
 })
 
 describe.skipIf(!isInstalled("bash"))("the page's advice for background processes", { concurrent: true }, () => {
-  const backup = /```sh\n([^`]*^exec 3> [^`]+)/m.exec(page)![1]
+  const backup = /```text\n([^`]*^exec 3> [^`]+)/m.exec(page)![1]
 
   it.live("the backup waits for its writer, so it needs no grace period", () =>
     Effect.gen(function*() {
