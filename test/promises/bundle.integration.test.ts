@@ -44,9 +44,12 @@ it("a bundle that only locks has no code of jobs or leaders", () => {
   assert.deepStrictEqual(others.filter((file) => /\/(jobs?|leader|cron|background)[/.]/i.test(file)), [])
 })
 
-it("a bundle that only locks on Redis has no SQL code", () => {
+it("a bundle that only locks on Redis has no SQL code but Effect's test for an open transaction", () => {
   assert.include(sources, "src/layers/Redis.ts")
-  assert.deepStrictEqual(sources.filter((file) => /sql/i.test(file)), [])
+  assert.deepStrictEqual(
+    sources.filter((file) => /sql/i.test(file)).map((file) => file.replace("node_modules/effect/dist/sql/", "")),
+    ["SqlClient.js", "SqlError.js"]
+  )
 })
 
 it("assertHeld accepts a lock of another copy", async () => {
