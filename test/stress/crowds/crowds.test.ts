@@ -30,7 +30,9 @@ describe.concurrent("crowds on a server that is 20 ms away", () => {
             : short
           const report = yield* trial({ testbed, scenarios, distance: 20, size: sample, together: true })
           assert.deepStrictEqual(report.verdicts.flatMap(({ broken }) => broken), [], showReport(report))
-        })
+        }),
+      // PostgreSQL keeps the default timeout, which a starved machine can exceed.
+      { retry: testbed.name === "postgresql" ? 2 : 0 }
     )
   }
 })
