@@ -63,7 +63,7 @@ export default defineConfig({
     ],
     pool: "forks",
     globalSetup: ["scripts/test/globalSetup.ts"],
-    setupFiles: ["test/support/seedUnitTests.ts", "test/support/ownPortsOnly.ts"],
+    setupFiles: ["test/support/seedUnitTests.ts", "test/support/ownPortsOnly.ts", "test/support/settledEnvironment.ts"],
     sequence: { sequencer: LongFilesFirst },
     // More than the cores, because many files mostly wait for servers.
     maxWorkers: Math.min(availableParallelism() + 2, 8),
