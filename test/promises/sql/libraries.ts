@@ -1,4 +1,4 @@
-/** An application's transactions in each library. `query` is the adapter that docs/promises.md gives for it. */
+/** An application's transactions in each library. `query` is the adapter that `assertHeld` documents for it. */
 import { drizzle as drizzleOnMysql } from "drizzle-orm/mysql2"
 import { drizzle as drizzleOnPg } from "drizzle-orm/node-postgres"
 import { type Dialect, Kysely, MysqlDialect, PostgresDialect, sql } from "kysely"

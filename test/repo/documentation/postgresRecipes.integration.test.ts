@@ -8,6 +8,7 @@ import type { SqlClient } from "effect/sql/SqlClient"
 import { chmodSync, chownSync, statSync } from "node:fs"
 import { locksOn, on, postgresClient } from "../../support/backends/sqlClients.ts"
 import { importSample } from "../../support/pages/importSample.ts"
+import { asyncSamples } from "../../support/pages/pages.ts"
 import { certificate, filesOf } from "../../support/servers/certificate.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { until } from "../../support/until.ts"
@@ -45,7 +46,7 @@ describe.skipIf(!hasPostgres)("the recipes for PostgreSQL", () => {
       Effect.gen(function*() {
         const { ca, port } = yield* serverWithTls
         const { postgresLocks } = yield* importSample<{ postgresLocks(...settings: ReadonlyArray<unknown>): Locks }>(
-          blockWith("docs/promises.md", "export const postgresLocks")
+          asyncSamples().find(({ code }) => code.includes("export const postgresLocks"))!.code
         )
         const trusting = (ca: string) => closing(() => postgresLocks("127.0.0.1", port, "shop", "app", "p@ss&word", ca))
         const [locks, mistrusting] = [yield* trusting(ca), yield* trusting(String((yield* certificate).cert))]

@@ -52,3 +52,9 @@ export const codeOf = (checkout: string): ReadonlyArray<CodeBlock> => {
 /** Whether a program needs the server of a store. Only test/backends/records/clients runs it: elsewhere an SDK would look for a real service. */
 export const needsStore = ({ code }: Pick<CodeBlock, "code">): boolean =>
   /"effect-lock\/layers\/(S3|DynamoDb|MongoDb|Nats|AzureBlob)"/.test(code) && code.includes("runMain")
+
+/** The code of the page for async code, and of the doc comments to which it refers. */
+export const asyncSamples = (): ReadonlyArray<CodeBlock> => [
+  ...blocksOf("docs/promises.md", read("docs/promises.md")),
+  ...filesIn(root, "src/promises", ".ts").flatMap((file) => blocksOfComments(parse(file, read(file))))
+]
