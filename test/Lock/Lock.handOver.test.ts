@@ -3,7 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Exit, Fiber, Option, Scope } from "effect"
 import { type Lease, Lock, LockBackend, type LockOptions, Permits, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
+import * as Records from "effect-lock/layers/Records"
 import { TestClock } from "effect/testing"
+import { MemoryRecords } from "../support/backends/memoryRecords.ts"
 import { immediately } from "../support/immediately.ts"
 import { log, many, timed } from "../support/pooledBackend.ts"
 import { backend as plainBackend, hold, steal, unreachable } from "../support/stubBackend.ts"
@@ -192,14 +194,15 @@ describe("hand-over", () => {
       } as Clock.Clock
       const here = Effect.provideService(Clock.Clock, late)
       const scope = yield* Scope.make()
-      yield* provide(withLock("k", { ttl: "10 seconds", renewEvery: false })).pipe(Scope.provide(scope), here)
+      const options = { ttl: "10 seconds", renewEvery: "7 seconds", operationTimeout: "1 second" } as const
+      yield* provide(withLock("k", options)).pipe(Scope.provide(scope), here)
       const second = yield* provide(Effect.scoped(Effect.flatMap(
-        withLock("k", { ttl: "10 seconds", renewEvery: false }),
+        withLock("k", options),
         (lease) => lease.remaining
       ))).pipe(here, Effect.forkChild(immediately))
       yield* Effect.sync(() => {
         Effect.runSync(Scope.close(scope, Exit.void))
-        lead = 9_000
+        lead = 6_000
       })
       yield* TestClock.adjust("10 millis")
       assert.isTrue(Duration.toMillis(yield* Fiber.join(second)) > 9000)
@@ -232,6 +235,17 @@ describe("hand-over", () => {
         assert.strictEqual(verbsOf(sent), "acquire release acquire release")
       }))
   }
+
+  it.effect("a caller that does not renew gets its whole ttl, also behind another caller", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend()
+      const options = { ttl: "1 second", renewEvery: false } as const
+      const calls = Effect.forEach([200, 900], (work) => caller([], work, options), { concurrency: "unbounded" })
+      const both = yield* Effect.forkChild(provide(calls), immediately)
+      yield* TestClock.adjust("2 seconds")
+      yield* Fiber.join(both)
+      assert.strictEqual(count("renew"), 0)
+    }))
 
   it.effect("hand-overs end when the grant's tokens or its time are used up", () =>
     Effect.gen(function*() {
@@ -311,7 +325,7 @@ describe("hand-over", () => {
             (grant) => Effect.flatMap(grant, (reply) => Effect.delay(Effect.succeed(reply), "240 millis"))
           )
       }))
-      const options = { ttl: "1 second", renewEvery: false } as const
+      const options = { ttl: "1 second", renewEvery: "600 millis" } as const
       const fibers = []
       for (let i = 0; i < 2; i++) {
         fibers.push(yield* provide(caller([], "230 millis", options)).pipe(Effect.forkChild(immediately)))
@@ -456,6 +470,24 @@ describe("hand-over", () => {
       }
     }))
 
+  it.effect.each([{ latency: 20, holders: 2 }, { latency: 70, holders: 5 }, { latency: 500, holders: 9 }])(
+    "after a refusal, a grant that took $latency ms serves $holders callers, for twice that time and at most handOver",
+    ({ holders, latency }) =>
+      Effect.gen(function*() {
+        const { provide, real } = yield* backend((real) => ({
+          tryAcquire: (request) => Effect.delay(real.tryAcquire(request), latency)
+        }))
+        const other = yield* hold(real, "k", "other")
+        const got: Array<{ ownerId: string; token: bigint }> = []
+        const callers = yield* Effect.forkChild(provide(many(10, () => caller(got, "30 millis"))), immediately)
+        yield* TestClock.adjust(latency + 10)
+        yield* other.release
+        yield* TestClock.adjust("10 seconds")
+        yield* Fiber.join(callers)
+        assert.lengthOf(got.filter(({ ownerId }) => ownerId === got[0]!.ownerId), holders)
+      })
+  )
+
   it.effect("a second after a refusal, a grant is handed over for the whole of handOver again", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend()
@@ -543,6 +575,31 @@ describe("a hand-over still takes place", () => {
     }))
 })
 
+describe("the default", () => {
+  it.effect("is off in memory, and on a backend that implements the operations itself", () =>
+    Effect.gen(function*() {
+      const memory = yield* Memory.make()
+      const { capabilities, inspect, release, renew, tryAcquire } = memory
+      const own = yield* LockBackend.make({ name: "own", capabilities, inspect, release, renew, tryAcquire })
+      for (const service of [memory, own]) {
+        const got: Array<{ ownerId: string; token: bigint }> = []
+        yield* Effect.provideService(many(3, () => caller(got, 0)), LockBackend, service)
+        assert.lengthOf(new Set(got.map(({ ownerId }) => ownerId)), 3)
+      }
+    }))
+
+  it.effect("lets the callers on a user's own store finish while the test clock stands still", () =>
+    Effect.gen(function*() {
+      const provide = Effect.provideService(LockBackend, yield* Records.make(new MemoryRecords().store()))
+      const got: Array<{ ownerId: string; token: bigint }> = []
+      yield* provide(many(100, () => caller(got, 0)))
+      assert.lengthOf(new Set(got.map(({ ownerId }) => ownerId)), 2)
+      // No lock passes between these callers, so each of them follows a release.
+      yield* provide(many(100, (order) => caller(got, 0, { metadata: { order: String(order) } })))
+      assert.lengthOf(got, 200)
+    }))
+})
+
 describe("the pause before the next caller's attempt, which gives other processes a turn", () => {
   /** A backend whose attempts take `roundTrip` milliseconds. */
   const distant = (roundTrip: number, fair = false) =>
@@ -554,6 +611,7 @@ describe("the pause before the next caller's attempt, which gives other processe
   const rows = [
     { name: "lasts two round trips", roundTrip: 20, pause: 40 },
     { name: "lasts at least 5 ms", roundTrip: 1, pause: 5 },
+    { name: "is left out if the attempt took no time", roundTrip: 0, pause: 0 },
     { name: "is left out if the backend is fair", roundTrip: 20, fair: true, pause: 0 },
     { name: "is left out with handOver: false", roundTrip: 20, options: { handOver: false } as const, pause: 0 }
   ]
@@ -567,6 +625,19 @@ describe("the pause before the next caller's attempt, which gives other processe
         assert.strictEqual(sent[2]!.at - sent[1]!.at, pause)
       }))
   }
+
+  it.effect("ends if a test has advanced its clock during the attempt, and then abandons it", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend((real, sent) => ({
+        capabilities: { ...real.capabilities, fair: false },
+        tryAcquire: (request) => Effect.delay(real.tryAcquire(request), sent.length === 0 ? 20 : 0)
+      }))
+      const calls = many(2, (order) => caller([], 0, { metadata: { order: String(order) } }))
+      const both = yield* Effect.forkChild(provide(calls), immediately)
+      yield* TestClock.adjust(20)
+      yield* Fiber.join(both)
+      assert.deepStrictEqual(sent.map(({ at }) => at), [0, 20, 20, 20])
+    }))
 
   it.effect("is left out for a caller that comes after the release", () =>
     Effect.gen(function*() {

@@ -4,8 +4,8 @@
  */
 import * as NodeRedis from "@effect/platform-node/NodeRedis"
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Fiber, Layer, Logger, Option } from "effect"
-import { LockBackend } from "effect-lock"
+import { Duration, Effect, Fiber, Latch, Layer, Logger, Option } from "effect"
+import { Lock, LockBackend } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import * as Redis from "effect-lock/layers/Redis"
@@ -13,6 +13,7 @@ import { TestClock } from "effect/testing"
 import { jobRecordPrefix } from "../../../src/internal/contract/names.ts"
 import type { Changes, Operations } from "../../support/backends/operations.ts"
 import { isInstalled, operations, start, visitor } from "../../support/backends/redisLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 import { redisCluster } from "../../support/servers/RedisCluster.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { relay } from "../../support/servers/relay.ts"
@@ -261,6 +262,29 @@ describe.skipIf(!isInstalled("redis-server"))("the restart guard", () => {
       yield* pair.master().kill
       yield* expectOutcome("Acquired", early, { key: "free" })
       yield* expectOutcome(ttl, late)
+    }))
+
+  it.effect("on a Cluster, delays a local waiter, which is not handed a lock that the failover has lost", () =>
+    Effect.gen(function*() {
+      const { failOver, url } = yield* redisCluster
+      const locks = yield* open({ url })
+      const lines: Array<string> = []
+      const here = Effect.provide([
+        Layer.succeed(LockBackend, locks.backend),
+        Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
+      ])
+      const [mayStart, isHolding] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+      const hold = here(Lock.guard(Effect.andThen(isHolding.open, Effect.never), "k"))
+      const holder = yield* Effect.forkChild(Effect.andThen(mayStart.await, Effect.flip(hold)))
+      yield* Effect.asVoid(failOver("k", Effect.andThen(mayStart.open, isHolding.await)))
+      const waiter = yield* Effect.forkChild(here(Lock.guard(Effect.void, "k")), immediately)
+      yield* reconnected(locks)
+      assert.strictEqual((yield* Fiber.join(holder))._tag, "LockLost")
+      yield* until("the guard refuses the waiter", () => lines.some((line) => line.includes("has lost writes")))
+      assert.isUndefined(waiter.pollUnsafe())
+      yield* TestClock.adjust(ttl)
+      yield* until("the waiter is served", Effect.map(TestClock.adjust(100), () => waiter.pollUnsafe() !== undefined))
+      yield* Fiber.join(waiter)
     }))
 
   it.effect("on a Cluster, acts only on the master that has lost writes", () =>

@@ -85,8 +85,22 @@ describe("build", () => {
       assert.isUndefined(made.break)
       assert.strictEqual(made.name, "abacus")
       assert.strictEqual(made.capabilities, capabilities)
-      assert.deepStrictEqual(made.defaults, { ...defaults, metadata: { host: hostname(), pid: String(process.pid) } })
+      assert.deepStrictEqual(made.defaults, {
+        ...defaults,
+        handOver: "250 millis",
+        metadata: { host: hostname(), pid: String(process.pid) }
+      })
     }))
+
+  it.effect.each([[false, false], ["25 millis", "25 millis"], [undefined, "250 millis"]] as const)(
+    "a backend's default handOver of %s becomes %s",
+    ([handOver, expected]) =>
+      Effect.gen(function*() {
+        const defaults = { handOver, metadata: false } as const
+        const made = yield* build(backend, Effect.void, () => ({ ...required, defaults }))
+        assert.deepStrictEqual(made.defaults, { handOver: expected, metadata: false })
+      })
+  )
 
   it.effect("the metadata has no host if the runtime denies its name, as Deno does", () =>
     Effect.gen(function*() {
