@@ -88,7 +88,10 @@ describe("a cooldown that the process keeps", () => {
       const { provide } = yield* backend((real) => ({ ...withoutCooldowns(real), renew }))
       const guard = provide(Lock.guard(Effect.void, "k", { restFor: "1 hour" }))
       const { lines } = yield* logged(Effect.andThen(guard, TestClock.adjust("1 minute")))
-      assert.match(lines.at(-1)!, /^lock "k" should have stayed in its cooldown .*, but was lost \(Expired\)$/)
+      assert.match(
+        lines.at(-1)!,
+        /^lock "k" should have stayed in its cooldown .*, but was lost \(Expired\)\. The next run can start early$/
+      )
     }))
 
   /** The releases fail until this time, in milliseconds. */

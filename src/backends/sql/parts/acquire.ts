@@ -320,7 +320,7 @@ const makeMaxHoldersWarning = (dialect: Dialect): (key: string) => Effect.Effect
   const throttled = oncePerMinute()
   return (key) => {
     const text = `lock ${JSON.stringify(key)} has ${maxHolders} holders, the most that a row of the lock table `
-      + "can store: further callers are refused until one of them leaves"
+      + "can store: further callers are refused until one of them leaves. For more holders, use more keys, or Redis"
     return throttled(Effect.annotateLogs(
       logWarning(text),
       { "effect_lock.backend": backendNames[dialect], "effect_lock.key": key }

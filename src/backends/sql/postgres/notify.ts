@@ -11,7 +11,9 @@ import { type Failure, isQueueFull } from "../errors.ts"
 import { oncePerMinute, type Row, type Send } from "../pool/client.ts"
 
 /** The explanation that warnings give when PostgreSQL refuses a NOTIFY. */
-export const fullQueue = "PostgreSQL's notification queue is full, because a listening session keeps a transaction open"
+export const fullQueue =
+  "PostgreSQL's notification queue is full, because a listening session keeps a transaction open. "
+  + "Terminate that session"
 
 /**
  * Wraps `send` to append a boolean parameter that turns on the statement's NOTIFY. If PostgreSQL's notification queue
