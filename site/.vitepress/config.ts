@@ -74,7 +74,7 @@ export default defineConfig({
           // The manual comes first: the other pages repeat its words, but answer fewer questions.
           searchOptions: {
             boostDocument: (id: string) =>
-              /\/(api\/|examples\/|bench\/|changelog|upgrading-earlier|contributing|glossary)/.test(id) ? 0.2 : 1
+              /\/(api\/|examples\/|bench\/|changelog|contributing|glossary)/.test(id) ? 0.2 : 1
           }
         }
       }

@@ -30,7 +30,7 @@ const newIn = (blocks: ReadonlyArray<CodeBlock>, readme: string) => {
   return { firsts: isNew([first.program, first.start]) ? [first] : [], others: others.filter(isNew).flat() }
 }
 
-/** The steps of docs/upgrading.md that a saved program needs. */
+/** The changelog's upgrade steps that a saved program needs. */
 const upgradeSteps: Readonly<Record<string, readonly [find: string, replace: string]>> = {
   // It lets its work go on after a loss on purpose.
   "0.16/examples/late-transaction/bank.ts": [

@@ -18,8 +18,3 @@ it("every link on a page leads to a file and a heading that exist", () => {
   )
   assert.deepStrictEqual(broken, [])
 })
-
-it("only the upgrade notes and the changelog link to the steps for earlier versions", () => {
-  const linking = pagesOf(root).filter((page) => /\]\([^)]*upgrading-earlier\.md/.test(read(page)))
-  assert.deepStrictEqual(linking, ["CHANGELOG.md", "docs/upgrading.md"])
-})

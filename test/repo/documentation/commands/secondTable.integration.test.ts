@@ -33,7 +33,6 @@ it.live.skipIf(lacksAny(postgresProgram, psqlProgram))(
       assert.isTrue(yield* Effect.scoped(Effect.flatMap(connect(urlOf("billing")), (backend) => canLock(backend))))
 
       yield* psql(port)(blockWith(page, "GRANT"))
-      yield* psql(port)(blockWith(page, "DROP TABLE billing"))
       const shared = urlOf("billing", inlineCode(page, "?table=public").replace("?", "&"))
 
       const after = yield* logged(tokenAt(shared))
