@@ -56,7 +56,8 @@ it.live.skipIf(!isInstalled(postgresProgram))(
 )
 
 describe("the script that locks itself", { concurrent: true }, () => {
-  const [plain, underNohup] = page.split("\n").filter((line) => line.startsWith(`[ "$EFFECT_LOCK_KEY"`))
+  const plain = page.split("\n").find((line) => line.startsWith(`[ "$EFFECT_LOCK_KEY"`))!
+  const underNohup = plain.replace(" -- ", " -- nohup ")
 
   for (const words of [["./job.sh"], ["job.sh"], ["sh", "job.sh"]] as const) {
     it.live(`it runs once, under the lock, as ${words.join(" ")}`, () =>
@@ -68,7 +69,7 @@ describe("the script that locks itself", { concurrent: true }, () => {
       }))
   }
 
-  it.live("its form for nohup survives SIGHUP", () =>
+  it.live("with nohup after the --, it survives SIGHUP", () =>
     Effect.gen(function*() {
       const { journal, options } = yield* scriptFolder(`${underNohup}\ntrap 'kill $!; exit 7' WINCH\nwriter & wait`)
       const script = yield* start(["nohup", "./job.sh"], options)

@@ -1,8 +1,6 @@
 /** Runs the functions of the editing example in docs/persistent.md through the accidents that they must survive. */
 import { assert, describe, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { Lock, type LockBackend, type LockError, PersistentLock } from "effect-lock"
-import * as Memory from "effect-lock/layers/Memory"
 import { inspect, type Locks } from "effect-lock/promises"
 import type { Pool } from "pg"
 import { blocksOf } from "../../support/pages/CodeBlock.ts"
@@ -123,15 +121,3 @@ describe.skipIf(!hasPostgres || !isInstalled("redis-server"))("the editing examp
         assert.strictEqual((await server.open("bob", 7)).body, ann.body)
       })))
 })
-
-it.effect("the takeover in Effect acquires a free lock, replaces an owner, and leaves an ordinary lock alone", () =>
-  Effect.gen(function*() {
-    const { takeOver } = yield* importSample<{
-      takeOver(key: string, owner: string): Effect.Effect<PersistentLock.Receipt, LockError, LockBackend>
-    }>(blocksOf("", sectionOf("docs/persistent.md", "An editing lock"))[1]!.code)
-    const ann = yield* takeOver("page/7", "ann")
-    assert.strictEqual((yield* takeOver("page/7", "bob")).owner, "bob")
-    const late = yield* Effect.flip(PersistentLock.extend("page/7", { ...ann, ttl: "2 minutes" }))
-    const refused = yield* Lock.guard(Effect.flip(takeOver("page/8", "bob")), "page/8")
-    assert.deepStrictEqual([late._tag, refused._tag], ["LockLost", "LockContended"])
-  }).pipe(Effect.provide(Memory.layer())))

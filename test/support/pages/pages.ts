@@ -11,6 +11,10 @@ export const root = path.join(import.meta.dirname, "../../..")
 /** A file, by its path from the root of this repository. */
 export const read = (file: string): string => readFileSync(path.join(root, file), "utf8")
 
+/** The Markdown of a page, or of the doc comment that opens a module. */
+export const markdownOf = (file: string): string =>
+  file.endsWith(".ts") ? read(file).split("\n */")[0]!.replace(/^ \* ?/gm, "") : read(file)
+
 /** The page of what the backends share. */
 export const backends = "docs/backends/README.md"
 

@@ -48,7 +48,7 @@ it.live.skipIf(lacksAny("kube-apiserver", "etcd", "kubectl"))(
       assert.match(yield* paste("kubectl get leases --selector effect-lock/namespace -o name"), /^\S+invoices\S+\n$/)
 
       assert.include(yield* paste(inlineCode(page, "kubectl get")), ownerId)
-      const [show = "", free = ""] = blockWith("docs/operations.md", "kubectl get").split("\n")
+      const [show = "", free = ""] = blockWith("src/layers/Kubernetes.ts", "kubectl get").split("\n")
       const row = (yield* paste(show)).split("\n").find((line) => line.includes(ownerId)) ?? assert.fail("no holder")
       assert.match(row, /^\S*invoices/)
       assert.isFalse(yield* canLock(backend))

@@ -1,5 +1,5 @@
-/** Puts a lock's names into the commands for a stuck lock, encoded only as docs/operations.md says. */
-import { sectionOf } from "../../../support/pages/pages.ts"
+/** Puts a lock's names into the commands for a stuck lock, encoded only as their page or doc comment says. */
+import { markdownOf } from "../../../support/pages/pages.ts"
 import { key } from "./locks.ts"
 
 interface LockName {
@@ -16,12 +16,12 @@ export const locks: ReadonlyArray<LockName> = [
   { namespace: "", key: "order:42" }
 ]
 
-/** Replaces the example's namespace and key in the `commands` for a backend. */
-export const substitute = (commands: string, backend: string, lock: LockName): string => {
-  const rule = sectionOf("docs/operations.md", "A lock is stuck").split(/(?<=\.)\s/)
-    .find((sentence) => sentence.includes("percent-encode") && sentence.includes(backend))
+/** Replaces the example's namespace and key in `commands`. The rule of `page` applies, or none without a page. */
+export const substitute = (commands: string, page: string | undefined, lock: LockName): string => {
+  const sentences = page === undefined ? [] : markdownOf(page).split(/(?<=[.:])\s/)
+  const rule = sentences.find((sentence) => sentence.includes("percent-encode"))
   const encodeNamespace = encodingOf(rule)
-  const encodeKey = rule?.includes("only the namespace") === true ? encodingOf(undefined) : encodeNamespace
+  const encodeKey = /namespace\sonly/.test(rule ?? "") ? encodingOf(undefined) : encodeNamespace
   return commands.replaceAll("billing", encodeNamespace(lock.namespace)).replaceAll(encodeKey(key), encodeKey(lock.key))
 }
 

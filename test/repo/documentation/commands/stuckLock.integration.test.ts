@@ -1,4 +1,4 @@
-/** The servers' own tools show who holds a lock and free it, with the commands of the page for operators. */
+/** The servers' own tools show who holds a lock and free it, with the commands of the manual and of the layers. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, type Scope } from "effect"
 import { hostname } from "node:os"
@@ -14,7 +14,6 @@ import { canLock, connect, leaveStuck, ownerId } from "./locks.ts"
 import { locks, substitute } from "./storedNames.ts"
 import {
   blockWith,
-  inlineCode,
   lacksAny,
   mariadb,
   promptOf,
@@ -37,8 +36,8 @@ interface Case {
   readonly isMissing: boolean
   /** Words that identify the page's block for this server. */
   readonly words: string
-  /** The start of the inline code that replaces the quoted name in that block. */
-  readonly storedName?: string
+  /** The module whose doc comment has that block, in place of the page. */
+  readonly layer?: string
   readonly start: Effect.Effect<Server, unknown, Scope.Scope>
 }
 
@@ -58,6 +57,7 @@ const cases: Readonly<Record<string, Case>> = {
   "file locks": {
     isMissing: false,
     words: "touch",
+    layer: "src/layers/File.ts",
     start: Effect.map(temporaryFolder, (folder) => ({ url: `file://${folder}/locks`, paste: shell(`${folder}/locks`) }))
   },
   Redis: {
@@ -68,18 +68,19 @@ const cases: Readonly<Record<string, Case>> = {
   Redlock: {
     isMissing: lacksAny("redis-server", "redis-cli"),
     words: "redis-cli",
+    layer: "src/layers/Redlock.ts",
     start: Effect.map(Effect.replicateEffect(redisServer(), 3), (masters) => ({
       url: `redlock://${
         masters.map(({ port }) => `127.0.0.1:${port}`).join(",")
       }?restartGuard=false&perNodeTimeout=20s`,
       paste: (text: string) =>
         Effect.map(Effect.forEach(masters, ({ port }) => redisCli(port)(text)), (outputs) => outputs.join(""))
-    })),
-    storedName: "effect-lock:redlock:"
+    }))
   },
   etcd: {
     isMissing: lacksAny("etcd", "etcdctl"),
     words: "etcdctl",
+    layer: "src/layers/Etcd.ts",
     start: Effect.map(etcdServer(), ({ port, url }) => ({
       url: `etcd://127.0.0.1:${port}`,
       paste: shellWith("etcdctl", `--endpoints=${url}`, "--dial-timeout=1m", "--command-timeout=1m")
@@ -88,6 +89,7 @@ const cases: Readonly<Record<string, Case>> = {
   Memcached: {
     isMissing: lacksAny("memcached", "nc"),
     words: "mg ",
+    layer: "src/layers/Memcached.ts",
     start: Effect.map(memcachedServer(), ({ port }) => ({
       url: `memcached://127.0.0.1:${port}`,
       paste: (text: string) => promptOf("nc", "127.0.0.1", String(port))(`${text}\nquit`)
@@ -126,20 +128,19 @@ const cases: Readonly<Record<string, Case>> = {
 }
 
 describe("the commands for a stuck lock", { concurrent: true }, () => {
-  for (const [name, { isMissing, start, storedName, words }] of Object.entries(cases)) {
+  for (const [name, { isMissing, layer, start, words }] of Object.entries(cases)) {
     it.live.skipIf(isMissing)(
       `the commands show the holder and free the lock on ${name}`,
       () =>
         Effect.gen(function*() {
           const { paste, url } = yield* start
-          const block = blockWith(page, words)
-          const example = storedName === undefined
-            ? block
-            : block.replaceAll(/'.*'/g, `'${inlineCode(page, storedName)}'`)
+          const example = blockWith(layer ?? page, words)
+          // The page's encoding is that of Redis. SQL stores names as they are.
+          const encoding = name === "Redis" ? page : layer
           for (const lock of locks) {
             const backend = yield* connect(url, lock.namespace)
             yield* leaveStuck(backend, lock.key)
-            const commands = substitute(example, name, lock)
+            const commands = substitute(example, encoding, lock)
 
             const shown = yield* paste(commands.split("\n")[0]!)
             for (const fact of [ownerId, hostname(), String(process.pid)]) assert.include(shown, fact, commands)
@@ -159,7 +160,7 @@ describe("the commands for a stuck lock", { concurrent: true }, () => {
         const server = new GcsServer()
         const url = `gs://locks?endpoint=${encodeURIComponent(yield* server.listen)}`
         yield* leaveStuck(yield* connect(url, lock.namespace), lock.key)
-        const commands = substitute(blockWith(page, "gcloud storage"), "Cloud Storage", lock)
+        const commands = substitute(blockWith("src/layers/Gcs.ts", "gcloud storage"), "src/layers/Gcs.ts", lock)
         const names = commands.match(/(?<='gs:\/\/BUCKET\/).*(?=')/g)
         assert.deepStrictEqual(names, [server.object.name, server.object.name])
       }

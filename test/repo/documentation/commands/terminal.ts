@@ -6,7 +6,7 @@ import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { succeed } from "../../../support/command.ts"
 import { blocksOf } from "../../../support/pages/CodeBlock.ts"
-import { read } from "../../../support/pages/pages.ts"
+import { markdownOf, read } from "../../../support/pages/pages.ts"
 import { postgresProgram } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled, pathOf } from "../../../support/servers/ServerProcess.ts"
 
@@ -15,7 +15,7 @@ export type Terminal = (text: string) => Effect.Effect<string>
 
 /** The first code block of a page that contains `words`. */
 export const blockWith = (page: string, words: string): string =>
-  blocksOf(page, read(page)).find(({ code }) => code.includes(words))?.code.trimEnd()
+  blocksOf(page, markdownOf(page)).find(({ code }) => code.includes(words))?.code.trimEnd()
     ?? assert.fail(`${page} has no block with "${words}"`)
 
 /** The first inline code of a page that begins with `words`. */
