@@ -44,17 +44,13 @@ export const oursWithPermits = <E>(layer: LayerOf<E>, options?: LockOptions) => 
   ours(layer, (key, body) => Permits.make(key, location.permits ?? limit).withPermit(body), options)(location)
 
 /** The locks of `layer` with default options, and with each option that changes a lock's cost. `name` begins each name. */
-export const variants = <E>(
-  layer: LayerOf<E>,
-  isHandedOver: boolean,
-  name = "effect-lock"
-): ReadonlyArray<Contestant> => [
+export const variants = <E>(layer: LayerOf<E>, name = "effect-lock"): ReadonlyArray<Contestant> => [
   { name, role: "effect-lock", open: ours(layer, scoped) },
   {
-    name: isHandedOver ? `${name}, handOver: false` : `${name}, handOver: 250 ms`,
+    name: `${name}, handOver: false`,
     role: "effect-lock",
     shapes: ["one process", "processes"],
-    open: ours(layer, scoped, { handOver: isHandedOver ? false : 250 })
+    open: ours(layer, scoped, { handOver: false })
   },
   {
     name: `${name}, awaitRelease: false`,

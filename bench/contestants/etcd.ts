@@ -13,7 +13,7 @@ let taken = 0
 const rotatingKeys: Locked<LockBackend> = (key, body) => scoped(`${key}-${taken++ % 16}`, body)
 
 export const contestants: ReadonlyArray<Contestant> = [
-  ...variants(layer, true),
+  ...variants(layer),
   {
     name: "effect-lock, awaitRelease and handOver: false, 16 locks in turn",
     role: "effect-lock",

@@ -10,6 +10,6 @@ const layer = (blocking: boolean) => ({ directory = "" }: Location, defaults: Lo
   Layer.provide(File.layer({ directory: path.join(directory, "locks"), blocking, defaults }), NodeServices.layer)
 
 export const contestants: ReadonlyArray<Contestant> = [
-  ...variants(layer(false), true),
+  ...variants(layer(false)),
   { name: "effect-lock, blocking: true", role: "effect-lock", open: ours(layer(true), scoped) }
 ]

@@ -8,6 +8,5 @@ export const contestants = variants(
     Layer.provide(
       Gcs.layer({ bucket: "locks", endpoint: url, expiry: "serverDate", defaults }),
       NodeHttpClient.layerUndici
-    ),
-  false
+    )
 )

@@ -8,6 +8,5 @@ export const contestants = variants(
     Layer.provide(
       Kubernetes.layer({ endpoint: url, kubernetesNamespace: "default", defaults }),
       NodeHttpClient.layerUndici
-    ),
-  true
+    )
 )

@@ -20,7 +20,7 @@ const promises = async (location: Location): Promise<Session> => {
 }
 
 export const contestants: ReadonlyArray<Contestant> = [
-  ...variants(layer, true),
+  ...variants(layer),
   {
     name: "effect-lock, ttl with the call",
     role: "effect-lock",

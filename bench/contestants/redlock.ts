@@ -3,6 +3,5 @@ import { variants } from "./effectLoop.ts"
 
 // The benchmark's masters have only just started, and it restarts them.
 export const contestants = variants(
-  ({ urls = [] }, defaults) => Redlock.layer({ nodes: urls, restartGuard: false, defaults }),
-  false
+  ({ urls = [] }, defaults) => Redlock.layer({ nodes: urls, restartGuard: false, defaults })
 )

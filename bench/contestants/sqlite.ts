@@ -10,6 +10,5 @@ export const contestants = variants(
       Layer.merge(Layer.effectDiscard(SqlLock.migrate())),
       Layer.provide(SqliteClient.layer({ filename: path.join(directory, "locks.db") })),
       Layer.orDie
-    ),
-  true
+    )
 )

@@ -89,16 +89,16 @@ const kinds: ReadonlyArray<Kind> = [
   { name: "SQLite", waits: "polling", module: "contestants/sqlite.ts", location: folder }
 ]
 
-/** The names of each backend's contestants for the two ways. One of them is its default. */
+/** The names of each backend's contestants for the two ways. */
 const waysOf = ({ contestant = "effect-lock" }: Kind) =>
   [
-    { title: "one by one", names: [`${contestant}, handOver: false`, contestant] },
-    { title: "handed over", names: [`${contestant}, handOver: 250 ms`, contestant] }
+    { title: "one by one", name: `${contestant}, handOver: false` },
+    { title: "handed over", name: contestant }
   ] as const
 
-const find = (all: ReadonlyArray<Entry>, names: ReadonlyArray<string>): Entry => {
-  const found = names.flatMap((name) => all.filter((entry) => entry.name === name))[0]
-  if (found === undefined) throw new Error(`there is no ${names[0]}`)
+const find = (all: ReadonlyArray<Entry>, name: string): Entry => {
+  const found = all.find((entry) => entry.name === name)
+  if (found === undefined) throw new Error(`there is no ${name}`)
   return found
 }
 
@@ -106,8 +106,8 @@ const beside = async (kind: Kind, location: Location, effort: Effort, log: (line
   const all = await entries(kind.module)
   const rows: Array<Row> = []
   let longestAlone = Number.NaN
-  for (const { names, title } of waysOf(kind)) {
-    const { contestant, module, name } = find(all, names)
+  for (const { name, title } of waysOf(kind)) {
+    const { contestant, module } = find(all, name)
     const entry = { module, name, wanted: true, contestant: { ...contestant, name: `${kind.name}: ${title}` } }
     rows.push(
       await attempt(entry, log, async () => {
@@ -168,7 +168,7 @@ export const fairness: Suite = {
             effort.fairness / 1000
           } s each. The table shows that caller's waits, including any unfinished one. Each holder `
           + "in the first process either releases the lock (one by one) or passes it to the next local caller "
-          + "(`handOver`, 250 ms). "
+          + "(`handOver`). "
           + describeWarmUp(effort.contendedWarmUp),
         columns: [
           { id: "wait50", title: "wait p50", unit: "ms", digits: 1 },
