@@ -5,7 +5,7 @@ import { fromLayer } from "effect-lock/promises"
 import type { Contestant, Location, Session } from "../harness/Contestant.ts"
 import { guarded, ours, variants } from "./effectLoop.ts"
 
-const layer = ({ url = "" }: Location, defaults: LockOptions) => RedisLock.layer({ url, defaults })
+export const layer = ({ url = "" }: Location, defaults: LockOptions) => RedisLock.layer({ url, defaults })
 
 const promises = async (location: Location): Promise<Session> => {
   const locks = fromLayer(layer(location, { ttl: "10 seconds" }))

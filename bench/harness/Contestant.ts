@@ -26,7 +26,13 @@ export interface Location {
   readonly permits?: number
   /** The size of a pool of connections, if not 3. */
   readonly pool?: number
+  /** How many keys each call locks, if not one. */
+  readonly keysPerCall?: number
 }
+
+/** The keys that one call of the caller with this key locks. */
+export const keysOfCall = ({ keysPerCall }: Location, key: string): Array<string> =>
+  keysPerCall === undefined ? [key] : Array.from({ length: keysPerCall }, (_, index) => `${key}-${index}`)
 
 /** How many permits a semaphore has. */
 export const limit = 5

@@ -1,4 +1,4 @@
-import { type Contestant, type Location, looping, type Shape } from "../harness/Contestant.ts"
+import { type Contestant, keysOfCall, type Location, looping, type Shape } from "../harness/Contestant.ts"
 
 /** The same for all contestants. */
 export const ttl = 10_000
@@ -22,13 +22,13 @@ const redlock4 = async (location: Location) => {
   return { loop: looping(acquire), close }
 }
 
-const redlock5 = (retryDelay: number, retryJitter: number) => async (location: Location) => {
+export const redlock5 = (retryDelay: number, retryJitter: number) => async (location: Location) => {
   const { default: Redlock } = await import("redlock5")
   const { client, close } = await ioredis(location)
   const redlock = new Redlock([client], { retryCount: -1, retryDelay, retryJitter })
   redlock.on("error", () => {})
   const acquire = async (key: string) => {
-    const lock = await redlock.acquire([key], ttl)
+    const lock = await redlock.acquire(keysOfCall(location, key), ttl)
     return () => lock.release()
   }
   return { loop: looping(acquire), close }

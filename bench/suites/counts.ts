@@ -11,14 +11,24 @@ import { type Column, type Row, values } from "../harness/Table.ts"
 /** How much a chunk of data adds to the count. */
 export type Count = (piece: Buffer, direction: Direction) => number
 
-/** Pipelined requests count as one round trip. */
-export const roundTrips = (): Count => {
-  let last: Direction = "reply"
-  return (_, direction) => {
-    const isNew = direction === "request" && last === "reply"
-    last = direction
-    return isNew ? 1 : 0
+/**
+ * Tells for each request whether it begins a round trip to a server that is `distance` milliseconds away. A request
+ * that comes sooner after the latest beginning can't depend on that one's reply, so it shares its round trip.
+ */
+export const roundTrips = (distance: number): () => boolean => {
+  let beganAt = -Infinity
+  return () => {
+    const now = performance.now()
+    if (now - beganAt < distance) return false
+    beganAt = now
+    return true
   }
+}
+
+/** Pipelined requests count as one round trip. */
+export const countRoundTrips = (): Count => {
+  const beginsRoundTrip = roundTrips(distance)
+  return (_, direction) => direction === "request" && beginsRoundTrip() ? 1 : 0
 }
 
 export const countedLocks = 9

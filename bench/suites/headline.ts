@@ -5,7 +5,7 @@ import { postgresProgram } from "../../test/support/servers/PostgresServer.ts"
 import type { Effort } from "../harness/Effort.ts"
 import { medianOfThree } from "../harness/repeated.ts"
 import type { Results, Table } from "../harness/Table.ts"
-import { headlineId, quotedInText, quotedRows } from "../headline.ts"
+import { headlineId, quotedInText, quotedRows, solePeers } from "../headline.ts"
 import { fastestPeer } from "../summary.ts"
 import { distanceTables } from "./distance.ts"
 import { postgresParts } from "./postgres.ts"
@@ -18,9 +18,9 @@ const quotedSelection = (): Selection => {
   const add = (id: string, name: string) => selection.set(id, (selection.get(id) ?? new Set<string>()).add(name))
   for (const [id, name] of [...quotedRows, ...quotedInText]) add(id, name)
   for (const [id] of quotedRows) {
-    const peer = fastestPeer(tables.find((table) => table.id === id)?.rows ?? [])
+    const peer = solePeers.get(id) ?? fastestPeer(tables.find((table) => table.id === id)?.rows ?? [])?.name
     if (peer === undefined) throw new Error(`bench/results has no peer in ${id}. Run the suite distance first`)
-    add(id, peer.name)
+    add(id, peer)
   }
   return selection
 }
@@ -31,7 +31,8 @@ const runOnce = Effect.fnUntraced(function*(
 ): Effect.fn.Return<ReadonlyArray<Table>, never, Scope.Scope> {
   const selection: Selection = new Map([...quotedSelection()].filter(([id]) => isWanted(headlineId(id))))
   const tables = [...yield* distanceTables(effort, log, selection)]
-  for (const { id, measure } of yield* postgresParts(effort, log, selection)) {
+  const needsLocalPostgres = [...selection.keys()].some((id) => id.startsWith("postgres-"))
+  for (const { id, measure } of needsLocalPostgres ? yield* postgresParts(effort, log, selection) : []) {
     if (selection.has(id)) tables.push(yield* Effect.promise(measure))
   }
   return tables.map((table) => ({ ...table, id: headlineId(table.id), charts: [] }))
