@@ -129,7 +129,7 @@ const ofHeldKey = (name: string, calls: (key: string) => Calls): Feature => ({
 
 const heldKeys = (count: number): Feature => ({
   name: `list ${count.toLocaleString("en-US")} held keys`,
-  floor: 2,
+  floor: 1,
   arrange: (other) => {
     const prefix = `${newKey()}/`
     return whileHeld(other, newKeys(count, prefix), {

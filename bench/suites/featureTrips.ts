@@ -46,7 +46,8 @@ export const featureTripsTable = Effect.fnUntraced(function*(
     title: "Round trips of each feature",
     about: `The round trips that the caller waits for, including the release, with default options and the server `
       + `${distance} ms away. Each count is the lowest of up to ${runs} runs. The floor is what a protocol made for that `
-      + "call would need. A cell is empty if the backend or async code lacks the feature.",
+      + "call would need. A cell is empty if the backend or async code lacks the feature. PostgreSQL has the two "
+      + "connections of a URL, which concurrent calls share.",
     columns: [column("floor"), ...backends.flatMap(({ title }) => styles.map((style) => column(title + style)))],
     rows: [...cells].map(([{ name }, values]): Row => ({ name, role: "effect-lock", status: "measured", values })),
     charts: []
