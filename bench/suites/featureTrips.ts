@@ -1,5 +1,5 @@
 /** Counts the round trips that a caller waits for in each feature, on several backends. */
-import { Effect, type Layer, Logger, ManagedRuntime, type Scope } from "effect"
+import { Effect, type Layer, Logger, ManagedRuntime, Redacted, type Scope } from "effect"
 import type { LockBackend } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { fromLayer, type Locks } from "effect-lock/promises"
@@ -104,14 +104,14 @@ const countFeature = Effect.fnUntraced(function*(feature: Feature, { urlOf }: Ba
     return starts.filter((start) => performance.now() - start >= distance).length
   }
   const other = yield* Effect.acquireRelease(
-    Effect.sync(() => locksOf(FromUrl.layer(urlOf(direct)))),
+    Effect.sync(() => locksOf(FromUrl.layer(Redacted.make(urlOf(direct))))),
     ({ close }) => Effect.promise(close)
   )
   return yield* Effect.promise(async () => {
     const calls = await feature.arrange(other)
     const counts = new Map<Style, number>()
     for (const style of calls.async === undefined ? [styles[0]] : styles) {
-      const open = () => clientOf(style, calls, FromUrl.layer(urlOf(location)))
+      const open = () => clientOf(style, calls, FromUrl.layer(Redacted.make(urlOf(location))))
       let client = open()
       let lowest = Infinity
       for (let run = 0; run < runs && lowest > feature.floor; run++) {
