@@ -95,6 +95,32 @@ describe("a burst on a backend without a connection limit", () => {
       assert.strictEqual((yield* Fiber.join(burst)).result._tag, "Success")
     }))
 
+  it.effect("is sent at once again when the server has caught up", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* pipelined
+      for (const burst of ["a", "b"]) {
+        yield* Effect.forkChild(logged(provide(many(300, (i) => Lock.guard(Effect.void, burst + i)))), immediately)
+        yield* TestClock.adjust("1 minute")
+      }
+      assert.lengthOf(sent.filter(({ at }) => at === 60_000), 300)
+    }))
+
+  it.effect("holds back new callers too, and leaves no slot taken if they are interrupted", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend((real) => ({
+        tryAcquire: (request) => request.key === "stuck" ? Effect.never : Effect.delay(real.tryAcquire(request), 10)
+      }))
+      const burstOf = (name: string) => Effect.forkChild(provide(many(30, (i) => withLock(name + i))), immediately)
+      const attemptsAt = (time: number) => sent.filter(({ at, verb }) => at === time && verb === "acquire").length
+      yield* Effect.forkChild(provide(withLock("stuck", { wait: 0 })), immediately)
+      yield* TestClock.adjust("5 seconds")
+      const interrupted = yield* burstOf("a")
+      interrupted.interruptUnsafe()
+      yield* TestClock.adjust("1 second")
+      yield* Effect.andThen(burstOf("b"), TestClock.adjust("1 second"))
+      assert.deepStrictEqual([attemptsAt(5000), attemptsAt(6000)], [8, 8])
+    }))
+
   it.effect("stays queued if the connection breaks after its timeout", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend(() => ({

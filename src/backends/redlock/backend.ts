@@ -77,6 +77,7 @@ export const implementation = (
     namespace,
     connections: options.connections,
     moreConnections,
+    attemptTimeout: (budget) => Quorum.voteTimeoutOf(quorum, budget),
     cooldownRisk: (millis) => millis > quorum.settings.maxTtl ? lostInRestarts : undefined,
     tryAcquire: (request) => Acquire.tryAcquire(quorum, request),
     renew: (request) => RenewAndRelease.renew(quorum, request),
