@@ -152,7 +152,22 @@ describe("a burst on a backend without a connection limit", () => {
       assert.strictEqual((yield* Fiber.join(burst)).result._tag, "Success")
     }))
 
-  it.effect("sends no queued retry after its caller's wait, or after an interruption", () =>
+  it.effect("is served after a stall even if its wait ends in the queue, once the server answers again", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend((real) => ({
+        tryAcquire: (request) =>
+          Effect.flatMap(
+            Clock.currentTimeMillis,
+            (now) => now === 0 ? Effect.never : Effect.delay(real.tryAcquire(request), 100)
+          )
+      }))
+      const calls = many(100, (i) => Lock.guard(Effect.void, `k${i}`, { operationTimeout: 1000, wait: 1200 }))
+      const burst = yield* Effect.forkChild(logged(provide(calls)), immediately)
+      yield* TestClock.adjust("10 seconds")
+      assert.strictEqual((yield* Fiber.join(burst)).result._tag, "Success")
+    }))
+
+  it.effect("sends no queued retry to a silent server after its caller's wait, or after an interruption", () =>
     Effect.gen(function*() {
       for (const wait of [1500, Infinity]) {
         const since = yield* Clock.currentTimeMillis

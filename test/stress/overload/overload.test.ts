@@ -84,7 +84,7 @@ describe("a healthy server on a slow link", () => {
     [["Redis", 1400, 5000, 2000], 0],
     [["Redlock", 300, 5000, 0], 0],
     [["Redlock", 20, 2500, 2000], 280],
-    [["Redlock", 100, 5000, 2000], 500]
+    [["Redlock", 100, 5000, 2000], 700]
   ]
   for (const [point, jitter] of links) {
     const traffic = { ...trafficAt(point), jitter, capacity: 100_000 }
@@ -96,7 +96,8 @@ describe("a healthy server on a slow link", () => {
 
     it(`loses at most 3 % of the calls after a pause, and none that wait: ${title}`, async () => {
       const { calls } = await simulate({ ...traffic, pause: [1000, 7000], phases: [[22, rate]] })
-      const later = calls.filter(({ at }) => at > 7000)
+      // For the process, the pause ends when the server's replies arrive.
+      const later = calls.filter(({ at }) => at > 7000 + traffic.distance + jitter)
       assert.isAtMost(unserved(later).length, traffic.options.wait > 0 ? 0 : 0.03 * later.length)
     })
   }
