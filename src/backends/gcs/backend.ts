@@ -121,6 +121,7 @@ const capabilities = ({ keepsReleased, trustsDate }: GcsStore): LockBackend.Capa
     },
   fair: false,
   takesTurns: true,
+  writeInterval: Duration.seconds(1),
   lateWrites: "untilTtl",
   drain: true,
   tokensPerGrant,
