@@ -15,7 +15,7 @@ const perFurtherLock = 10
 const beyondTtl = 10
 const perExpiredLock = 5
 
-it("the page's allowance covers a running job, and a guard of two keys", () => {
+it("the page's allowance covers a running job, and two nested guards", () => {
   const allowance = Number(/Allow (\d+) seconds/.exec(read("docs/deploying.md"))?.[1])
   assert.isAtLeast(allowance, Math.max(withJob, withoutJob + perFurtherLock))
 })
@@ -41,11 +41,15 @@ const programs: ReadonlyArray<{
   {
     name: "a guard of four keys",
     hold: Lock.guardAll(["a", "b", "c", "d"], options),
-    allowedSeconds: withoutJob + 3 * perFurtherLock
+    allowedSeconds: withoutJob
   },
   {
-    name: "a guard of twenty keys, whose leases expire after 30 seconds",
-    hold: Lock.guardAll(Array.from({ length: 20 }, (_, index) => `key ${index}`)),
+    name: "twenty nested guards, whose leases expire after 30 seconds",
+    hold: (work) =>
+      Array.from({ length: 19 }, (_, index) => `key ${index}`).reduce(
+        (inner, key) => Lock.guard(inner, key),
+        Lock.guard(work, "last")
+      ),
     // The first three releases last until the leases expire.
     allowedSeconds: 30 + beyondTtl + 17 * perExpiredLock
   }

@@ -38,6 +38,12 @@ export interface Closed {
 export interface Commands {
   /** Takes a lock and holds it until `give`. `wait` also limits the wait for a slow server. */
   readonly take: OnLock & { readonly ttl: number; readonly wait: number; readonly part?: Part | "reader" | undefined }
+  /** Holds each list of keys in turn, with one call each, and adds 1 to the number in the file of every key in `folder`. */
+  readonly count: {
+    readonly url: string
+    readonly folder: string
+    readonly lists: ReadonlyArray<ReadonlyArray<string>>
+  }
   /** Returns the lease's current state. */
   readonly state: OnLock
   /** Releases the lock, and returns the state that the lease had. */
@@ -142,6 +148,7 @@ export interface Commands {
 export interface Answers {
   /** `ttl` is more than was asked for if the server was too slow for that. */
   readonly take: Pick<Holder, "ownerId" | "token"> & { readonly ttl: number }
+  readonly count: void
   readonly state: string
   readonly give: string
   readonly lost: string

@@ -80,8 +80,9 @@ const collect = Effect.fnUntraced(function*(call: CallForAll, batch: KeyBatch, g
   for (let index = 0; index < names.length; index++) {
     if (!batch.has(index)) {
       yield* restore(batch.awaitWithdrawals)
-      const now = yield* monotonic
-      const wait = Math.max(calledAt + options.wait - now, 0)
+      // The first batch gets exactly the call's `wait`, so that its options are found in the cache.
+      const now = batch.isNew ? calledAt : yield* monotonic
+      const wait = Math.max(options.wait - (now - calledAt), 0)
       yield* batch.ask(index, planBatch(index, now, wait), call.acquireWithin(wait))
     }
     if (index > 0 && maxHold < Infinity && (yield* restore(batch.isBlockedFor(index, maxHold, backendState)))) break
