@@ -1,16 +1,16 @@
 /** A call for several keys asks for them together, gives back what it can't use yet, and releases them together. */
 import { assert, describe, it } from "@effect/vitest"
-import { Cause, Clock, Effect, Exit, Fiber, Metric, Schedule, type Scope } from "effect"
-import { Lock, type LockBackend, type LockOptions } from "effect-lock"
+import { Cause, Clock, Duration, Effect, Exit, Fiber, Metric, Option, Schedule, type Scope } from "effect"
+import { Lock, type LockBackend, LockBackendError, type LockOptions, Throttled } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
+import { marked } from "../../src/internal/contract/reasonMarks.ts"
 import { collide } from "../support/crossedKeys.ts"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
 import { pooled, timed } from "../support/pooledBackend.ts"
 import { backend, hold, steal, unreachable } from "../support/stubBackend.ts"
 
-type Options = LockOptions.LockOptions
 type Work = Effect.Effect<unknown, unknown, LockBackend>
 
 const keysOf = (count: number) => Array.from({ length: count }, (_, nth) => `k${String(nth).padStart(4, "0")}`)
@@ -21,7 +21,7 @@ const run = <A, E, R>(effect: Effect.Effect<A, E, R>) =>
 
 const start = <A, E, R>(effect: Effect.Effect<A, E, R>) => Effect.forkChild(timed(effect), immediately)
 
-const ways: ReadonlyArray<[string, (work: Work, keys: ReadonlyArray<string>, options?: Options) => Work]> = [
+const ways: ReadonlyArray<[string, (work: Work, keys: ReadonlyArray<string>, options?: LockOptions) => Work]> = [
   ["guardAll", Lock.guardAll],
   ["Lock.scoped", (work, keys, options) => Lock.scoped(Effect.andThen(Lock.withLocks(keys, options), work))],
   ["a plain scope", (work, keys, options) => Effect.scoped(Effect.andThen(Lock.withLocks(keys, options), work))]
@@ -38,7 +38,7 @@ const alarmsOf = <R>(effect: Effect.Effect<unknown, unknown, R>) =>
   }).pipe(Effect.provideService(Metric.MetricRegistry, new Map()))
 
 describe("round trips for free keys", () => {
-  const rows: ReadonlyArray<[keys: number, connections: number | undefined, options: Options, trips: number]> = [
+  const rows: ReadonlyArray<[keys: number, connections: number | undefined, options: LockOptions, trips: number]> = [
     [2, undefined, {}, 2],
     [300, undefined, {}, 2],
     [300, undefined, { handOver: "250 millis", maxHold: "1 second" }, 2],
@@ -179,11 +179,38 @@ describe("a key whose server fails", () => {
       yield* TestClock.adjust("5 seconds")
       assert.deepStrictEqual((yield* Fiber.join(call)).exit, Exit.void)
     }))
+
+  it.effect("makes the call wait for the restart guard of Redis beyond its outageBudget, with one key only", () =>
+    Effect.gen(function*() {
+      const reason = new Throttled({
+        detail: "lost writes",
+        retryAfter: Option.some(Duration.seconds(30)),
+        outcome: "none"
+      })
+      const guarded = new LockBackendError({
+        backend: "test",
+        operation: "acquire",
+        reason: marked(reason, "restartGuard")
+      })
+      const { count, provide } = yield* backend((real) => ({
+        tryAcquire: (request) =>
+          Effect.delay(
+            Effect.flatMap(
+              Clock.currentTimeMillis,
+              (now) => now < 30_000 ? Effect.fail(guarded) : real.tryAcquire(request)
+            ),
+            10
+          )
+      }))
+      const { exit } = yield* run(provide(Lock.guardAll(Effect.void, keysOf(20), { outageBudget: "5 seconds" })))
+      assert.deepStrictEqual([exit, count("release")], [Exit.void, 20])
+      assert.isAtMost(count("acquire"), 45)
+    }))
 })
 
 describe("of two simultaneous callers, one wins", () => {
-  const limits: ReadonlyArray<[string, Options]> = [
-    ...[0, 30, 600, 1000, 3000, 10_000].map((wait): [string, Options] => [`a wait of ${wait} ms`, { wait }]),
+  const limits: ReadonlyArray<[string, LockOptions]> = [
+    ...[0, 30, 600, 1000, 3000, 10_000].map((wait): [string, LockOptions] => [`a wait of ${wait} ms`, { wait }]),
     ["a schedule without retries", { schedule: Schedule.recurs(0) }]
   ]
   for (const roundTrip of [20, 400, 2000]) {

@@ -9,7 +9,7 @@ import { Lock, LockBackend, type LockOptions } from "effect-lock"
 export const collide = (
   services: ReadonlyArray<LockBackend["Service"]>,
   roundTrip: number,
-  options: LockOptions.LockOptions
+  options: LockOptions
 ) =>
   Effect.forEach(services, (real, nth) =>
     Effect.gen(function*() {

@@ -12,7 +12,7 @@ import { hold } from "../../support/stubBackend.ts"
 type Call = Effect.Effect<unknown, unknown, LockBackend>
 
 const keys = ["a", "b", "c"]
-const options: LockOptions.LockOptions = { handOver: "250 millis", maxHold: "1 second" }
+const options: LockOptions = { handOver: "250 millis", maxHold: "1 second" }
 const paces = sized<ReadonlyArray<Pace>>({ whole: [[3, 1], [5, 6], [8, 1], [12, 6]], sample: [[12, 1]] })
 const maxYields = 3000
 
