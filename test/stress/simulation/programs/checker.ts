@@ -310,10 +310,10 @@ const hasCause = (history: History, holding: Holding): boolean => {
   const at = lostAt(holding)
   if (loss!.reason === "BackendClosed") return isClosed(history, call.process, at)
   if (loss!.reason !== "Expired") return history.breaks.some(({ ownerId }) => ownerId === lease.ownerId)
-  // One of several keys may have been granted long before the last.
+  // One of several keys may have been granted long before the last, but `maxHold` counts only from the last.
   const held = at - (call.ask.what === "all" ? call.from : holding.from) + tick
   // Trust ends by the clock that is ahead.
-  if (held + history.clockStep >= maxHold) return true
+  if (at - holding.from + tick + history.clockStep >= maxHold) return true
   if (renewEvery === false) return held >= ttl / 2
   const faults = history.faults.filter((fault) => isOf(fault, call.process, key) && isDuring(fault, at - ttl, at))
   const timeLost = faults.reduce(
@@ -347,7 +347,7 @@ const claimsBeside = (history: History, call: Call): ReadonlyArray<Claim> => {
     const { call, from, hasWorked, key, part } = holding
     // A plain scope keeps a lost lock until it closes, for at most one more ttl.
     const until = holding.isWatched ? holding.until : Math.min(holding.until, lostAt(holding) + call.options.ttl)
-    // Several keys are released one after the other.
+    // With few connections, several keys are released one after the other.
     const isDelayed = call.ask.what === "all" && isHampered(history, { ...call, from: until, until: until + ttl })
     const delay = isDelayed ? 2 * timeoutOf(call) * (call.ask.keys.length - 1) : 0
     return { key, part, from, until: until + delay + (hasWorked ? call.options.restFor ?? 0 : 0) }
@@ -363,7 +363,8 @@ const claimsBeside = (history: History, call: Call): ReadonlyArray<Claim> => {
         until: scopeClosedAt + restFor
       }))
     }
-    return what === "all" ? keys.slice(0, -1).map((key) => ({ key, part: whole, from, until })) : []
+    // Even the last key may be held for a moment, until the call finds an earlier one held.
+    return what === "all" ? keys.map((key) => ({ key, part: whole, from, until })) : []
   })
   // A release that meets an outage leaves the lock until its ttl is over. A lost reply only costs time.
   const left = history.faults.flatMap(({ at, key, kind, process }) => {
