@@ -106,17 +106,6 @@ export const testHttpServer = (project: Project): void => {
       )
     }
 
-    test("a check that fails, dies or hangs neither cancels a reply nor ends its checks", [[
-      /timeout\("2 seconds"\)/,
-      "timeout(100)"
-    ]], (server) =>
-      Effect.gen(function*() {
-        yield* server.request("/troubled/silent/1")
-        yield* server.said("checked 1")
-        assert.lengthOf(yield* Lock.inspect("chat"), 1)
-        assert.strictEqual(yield* textOf(yield* server.request("/reply/short/2")), "row\nlast row\n")
-      }))
-
     for (const [awaited, take] of [["the lock", withLock("chat")], ["a permit", slots.takeScoped(1)]] as const) {
       test(`a new message cancels a reply that waits for ${awaited}`, [], (server) =>
         Effect.gen(function*() {
@@ -124,7 +113,7 @@ export const testHttpServer = (project: Project): void => {
           const older = yield* Effect.forkChild(server.request("/reply/short/1"))
           yield* server.said(awaited === "the lock" ? "began 1" : "locked 1")
           const newer = yield* Effect.forkChild(server.request("/reply/short/2"))
-          assert.strictEqual((yield* Fiber.join(older)).statusCode, 503)
+          assert.strictEqual((yield* Fiber.join(older)).statusCode, 409)
           yield* rival.release
           assert.strictEqual(yield* textOf(yield* Fiber.join(newer)), "row\nlast row\n")
           yield* server.said("closed 2")
@@ -217,13 +206,13 @@ const inOneArray: Edits = [
 const inEveryTest: Edits = [
   [/port: 3000/, "port: 0"],
   [/\.\/orders\.js/, "./routes.js"],
-  [/wait: "15 seconds", ttl: "10 seconds"/, "wait: \"1 hour\""],
+  [/(?<=messageId \}, )wait: "1 minute"/, "wait: \"1 hour\""],
   [/"REDIS_URL"\)/, "$&, defaults: { ttl: \"1 hour\", renewEvery: \"200 millis\", operationTimeout: \"1 minute\" }"]
 ]
 
 /** Stands in for the page's `orders.ts`. Each request also takes a permit, and prints how far it has come. */
 const routes = `
-import { HttpApi, HttpApiBuilder, HttpApiEndpoint, HttpApiGroup, HttpServer } from "@effect/platform"
+import { HttpApi, HttpApiBuilder, HttpApiEndpoint, HttpApiGroup, HttpServer, HttpServerResponse } from "@effect/platform"
 import { Console, Effect, Layer, Schedule, Schema, Stream } from "effect"
 import { Permits } from "effect-lock-effect3"
 import { download } from "./download.js"
@@ -239,17 +228,10 @@ const bodies = {
   huge: Stream.concat(Stream.sync(() => "x".repeat(32 * 2 ** 20)), Stream.execute(Console.log("went on")))
 }
 
-let latest
-const replyAfter = (badChecks) => (body, id) => {
-  latest = id
-  const isLatest = Effect.suspend(() => badChecks.shift() ?? Effect.sync(() => (console.log("checked " + id), id === latest)))
-  return answer("chat", isLatest, body)
-}
 const handlers = {
   download,
   timed: (body) => Effect.timeout(download(body), "1 hour"),
-  reply: replyAfter([]),
-  troubled: replyAfter([Effect.fail("down"), Effect.die("bug"), Effect.never])
+  reply: (body, id) => answer("chat", Number(id), body)
 }
 
 const handle = ({ path: { body, handler, id } }) =>
@@ -262,7 +244,7 @@ const handle = ({ path: { body, handler, id } }) =>
     console.log("locked " + id)
     yield* Permits.make("slots", 1).takeScoped(1)
     return response
-  })
+  }).pipe(Effect.catchIf(({ reason }) => reason === "Superseded", () => HttpServerResponse.empty({ status: 409 })))
 
 const endpoint = HttpApiEndpoint.get("any", "/:handler/:body/:id")
   .setPath(Schema.Struct({ handler: Schema.String, body: Schema.String, id: Schema.String }))

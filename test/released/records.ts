@@ -5,6 +5,7 @@
 import { Cause, Effect } from "effect"
 import type { Store, Stored } from "../support/released/stores.ts"
 import type { Version } from "../support/released/versions.ts"
+import type { Ticket } from "../support/released/workerProtocol.ts"
 import { checkAnAge, complaintsAboutClock } from "./clockRecord.ts"
 import { captureCrashedJob, complaintsAboutCrashedJob, crashedJob } from "./crashedJobRecords.ts"
 import { alsoLocked, captureAlsoLocked, complaintsAboutAlsoLocked } from "./foreignKeyRecords.ts"
@@ -26,6 +27,7 @@ import {
 } from "./jobRecords.ts"
 import { type Callers, captureParts, checkParts, maxTries, reserved } from "./partRecords.ts"
 import { capturePersistent, complaintsAboutPersistent, persistent } from "./persistentRecords.ts"
+import { captureTicket, complaintsAboutTicket } from "./ticketRecords.ts"
 import { moved, reservationsIn, secondsSince } from "./times.ts"
 import { captureTurn, complaintsAboutTurn, whileReserved, withTurn } from "./turnRecords.ts"
 import { captureWaiters, checkWaiter, type State, type Waiting } from "./waiterRecords.ts"
@@ -153,6 +155,8 @@ export interface Notes {
   readonly jobStates?: JobStates
   /** Whether those records carry the job's last success. */
   readonly hasLastSuccess?: boolean
+  /** The ticket of a call with `supersede`, if the version has that option. */
+  readonly ticket?: Ticket | undefined
 }
 
 const [earlier, shown, later] = [41, 42, 43].map((token) => ({ token: String(token), ownerId: `owner of ${token}` }))
@@ -172,13 +176,14 @@ export const captureNotes = (version: Version): Effect.Effect<Notes> =>
     const [ownerId] = yield* send("tick", { due })
     const marks = { ...done.left, ...failed.left }
     const jobStates = yield* captureJobStates(version)
-    return { beside, header, refusal, marks, job: { due, ownerId: ownerId! }, jobStates, hasLastSuccess: true }
+    const ticket = yield* captureTicket(version)
+    return { beside, header, refusal, marks, job: { due, ownerId: ownerId! }, jobStates, hasLastSuccess: true, ticket }
   })
 
 /** Lets a version read the texts of another, and returns what went wrong. */
 export const complaintsAboutNotes = (
   version: Version,
-  { beside, hasLastSuccess = false, header, job, jobStates, marks, refusal }: Notes
+  { beside, hasLastSuccess = false, header, job, jobStates, marks, refusal, ticket }: Notes
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.gen(function*() {
     const { send } = version
@@ -214,6 +219,7 @@ export const complaintsAboutNotes = (
     const complaints = [...outcomes, ...ticks].flatMap(([wanted, seen, what]) =>
       seen === wanted ? [] : [`${what} is answered with ${seen}, and not with ${wanted}`]
     )
+    if (ticket !== undefined) complaints.push(...yield* complaintsAboutTicket(version, ticket))
     if (jobStates === undefined) return complaints
     if (hasLastSuccess) complaints.push(...yield* complaintsAboutSuccesses(version, jobStates))
     if ("paused" in jobStates) {

@@ -12,6 +12,7 @@ import { captureCrashedJob, complaintsAboutCrashedJob } from "./crashedJobRecord
 import { captureAlsoLocked, complaintsAboutAlsoLocked } from "./foreignKeyRecords.ts"
 import { captureGuarded, complaintsAboutGuarded } from "./guardRecords.ts"
 import { captureNotes, complaintsAboutNotes } from "./records.ts"
+import { complaintsAboutTicket } from "./ticketRecords.ts"
 import { moved, secondsSince } from "./times.ts"
 import { captureTurn, complaintsAboutTurn, schemesWithTurns, waiterWithTurn, whileReserved } from "./turnRecords.ts"
 import { captureCrashed, complaintsAboutCrashed } from "./writerTime.ts"
@@ -51,6 +52,21 @@ it.live("this version reads the pause, the stop and the job's key that it has st
     assert.include(yield* complaints("-firm-pause-", "-firm-paused-"), "job, paused: it is listed as hourly ok")
     assert.include(yield* complaints("stopping-", "stop-"), "job, stopping: a stop is answered with NotRunning")
     assert.include(yield* complaints("{\"job\":\"hourly\"}", "{}"), "job, done: it is listed as effect-lock/tick/")
+  }))
+
+it.live("this version stores the ticket of supersede in its first format, and a change to that form is detected", () =>
+  Effect.gen(function*() {
+    const { key, metadata } = (yield* captureNotes(yield* version)).ticket!
+    assert.strictEqual(key, "effect-lock/newest/c47cafccf07f9126a053bbb09383a934")
+    assert.match(JSON.stringify(metadata), /^{"call":"[\w-]+","rank":"7","calledAt":"\d{13}"}$/)
+    const complaints = Effect.fnUntraced(function*(key: string, metadata: Record<string, string>) {
+      return yield* complaintsAboutTicket(yield* version, { key, metadata })
+    })
+    const first = { call: "a-call", rank: "7", calledAt: "1800000000000" }
+    const complaint = ["ticket: a call with rank 6 ends with completed"]
+    assert.deepStrictEqual(yield* complaints(key, first), [])
+    assert.deepStrictEqual(yield* complaints(key.replace("newest", "latest"), first), complaint)
+    assert.deepStrictEqual(yield* complaints(key, { ...first, rank: "#7" }), complaint)
   }))
 
 it.live.skipIf(!isInstalled("redis-server"))(

@@ -10,7 +10,7 @@ import * as FromUrl from "effect-lock/fromUrl"
 import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import * as Redis from "effect-lock/layers/Redis"
 import { TestClock } from "effect/testing"
-import { jobRecordPrefix } from "../../../src/internal/contract/names.ts"
+import { jobRecordPrefix, ticketPrefix } from "../../../src/internal/contract/names.ts"
 import type { Changes, Operations } from "../../support/backends/operations.ts"
 import { isInstalled, operations, start, visitor } from "../../support/backends/redisLocks.ts"
 import { immediately } from "../../support/immediately.ts"
@@ -104,6 +104,16 @@ describe.skipIf(!isInstalled("redis-server"))("the restart guard", () => {
         yield* locks.expectRefusal("b")
         yield* restart(server)
         yield* expectOutcome("Acquired", locks, { key: `${jobRecordPrefix}report` })
+        yield* expectOutcome(ttl, locks)
+      }))
+
+    it.effect("but does not take the ticket of supersede for a lease, and lets a call store its ticket", () =>
+      Effect.gen(function*() {
+        const { server } = yield* start()
+        const locks = yield* open({ url: server.url })
+        yield* expectOutcome("Acquired", locks, { key: `${ticketPrefix}a`, ttl: 3_600_000 })
+        yield* restart(server)
+        yield* expectOutcome("Acquired", locks, { key: `${ticketPrefix}a`, ttl: 3_600_000 })
         yield* expectOutcome(ttl, locks)
       }))
 

@@ -21,13 +21,12 @@ const page = "docs/async-handlers.md"
 
 /** What the fragments leave to the reader. */
 const declarations = `
-  declare const account: string, message: number
+  declare const account: string, message: { id: number }
   declare const order: { id: number }
   declare function rows(signal: AbortSignal): AsyncGenerator<string>
   declare function words(signal: AbortSignal): AsyncGenerator<string>
   declare function generate(signal: AbortSignal): Promise<string>
   declare function ship(order: { id: number }, signal: AbortSignal): Promise<void>
-  declare function isLatest(message: number): Promise<boolean>
   declare function readIfFresh(account: string): Promise<string | undefined>
   declare function refreshAndSave(account: string): Promise<string>`
 

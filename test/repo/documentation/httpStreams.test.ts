@@ -102,47 +102,63 @@ describe("a download that holds a lock and a permit", () => {
     })))
 })
 
-describe("a newer message frees a reply's lock and permit", () => {
-  /** Serves a reply. `supersede` stores a newer message, and lets the next check find it. */
-  const serveReply = Effect.fnUntraced(function*(words: Body) {
-    const { reply } = yield* importSample<{
-      reply(key: string, isLatest: Effect.Effect<boolean>, words: Body): InRequest<Body>
-    }>(blockWith("docs/http.md", "cancelUnless"))
-    let isLatest = true
-    const server = yield* serve(Effect.gen(function*() {
-      const body = yield* reply("chat", Effect.sync(() => isLatest), words)
-      const permit = yield* Permits.make("provider", 1).takeScoped(1)
-      return HttpServerResponse.stream(Lock.guardStream(body, permit))
-    }))
-    return { ...server, supersede: Effect.andThen(Effect.sync(() => isLatest = false), TestClock.adjust(250)) }
-  })
+describe("a reply in a chat", () => {
+  type Response = InRequest<HttpServerResponse.HttpServerResponse>
+  const sample = importSample<{
+    reply(chat: string, messageId: number, words: Stream.Stream<string, LockError>): Response
+    stop(chat: string, messageId: number): Response
+  }>(blockWith("docs/http.md", "isSuperseded"))
+  const firstWord = Stream.concat(Stream.make("first word "), Stream.never)
 
-  it.effect.each([
-    { key: "chat", held: 1 },
-    { key: "provider", held: 2 }
-  ])("while it waits for $key, and the client gets 503", ({ held, key }) =>
+  it.effect("gets 409 if a newer message arrives while it waits, or has arrived before it", () =>
     inMemory(Effect.gen(function*() {
-      const { respond, supersede } = yield* serveReply(firstRow)
-      yield* Effect.scoped(Effect.gen(function*() {
-        yield* withLock(key)
-        const response = yield* Effect.forkChild(respond)
-        yield* Effect.andThen(waitsBeside(held), supersede)
-        assert.strictEqual((yield* Fiber.join(response)).statusCode, 503)
+      const { reply } = yield* sample
+      const { respond } = yield* serve(reply("7", 1, firstWord))
+      yield* withLock("chat/7")
+      const response = yield* Effect.forkChild(respond)
+      yield* waitsBeside(1)
+      yield* Effect.forkChild(reply("7", 2, firstWord))
+      assert.strictEqual((yield* Fiber.join(response)).statusCode, 409)
+      assert.strictEqual((yield* respond).statusCode, 409)
+    })))
+
+  it.effect("ends with a note after its own Stop, but not after that of an older reply", () =>
+    inMemory(Effect.gen(function*() {
+      const { reply, stop } = yield* sample
+      const response = yield* (yield* serve(reply("7", 2, firstWord))).respond
+      assert.strictEqual((yield* stop("7", 1)).status, 409)
+      assert.deepStrictEqual(yield* holdersOf("chat/7"), [1])
+      assert.strictEqual((yield* stop("7", 2)).status, 204)
+      assert.strictEqual(yield* Effect.promise(() => text(response)), "first word [stopped]")
+    })))
+
+  it.effect.each(["nothing", "a timeout"])(
+    "frees its lock if its client stops reading, under %s",
+    (around) =>
+      inMemory(Effect.gen(function*() {
+        const { reply, stop } = yield* sample
+        const handler = reply("7", 1, Stream.forever(Stream.make("x".repeat(1_000_000))))
+        const limited = Effect.catchTag(Effect.timeout(handler, "1 hour"), "TimeoutError", Effect.die)
+        const { respond, stalled } = yield* serve(around === "nothing" ? handler : limited)
+        yield* Effect.andThen(respond, stalled)
+        const stopped = yield* Effect.forkChild(stop("7", 1), { startImmediately: true })
+        yield* TestClock.adjust(500)
+        assert.strictEqual((yield* Fiber.join(stopped)).status, 204)
       }))
-      yield* released("chat", "provider")
-    })))
-
-  it.effect.each([
-    { state: "runs", words: firstRow },
-    { state: "is not being read", words: endless }
-  ])("while it $state, and its body is cut off", ({ words }) =>
-    inMemory(Effect.gen(function*() {
-      const { respond, stalled, supersede } = yield* serveReply(words)
-      const response = yield* respond
-      if (words === endless) yield* stalled
-      assert.deepStrictEqual(yield* holdersOf("chat", "provider"), [1, 1])
-      yield* supersede
-      yield* released("chat", "provider")
-      assert.isTrue(yield* isCutOff(response))
-    })))
+  )
 })
+
+it.effect.each(["a", "b"])(
+  "an error event can follow the guards of two leases, when %s is lost",
+  (key) =>
+    Effect.gen(function*() {
+      const [a, b] = [yield* withLock("a"), yield* withLock("b")]
+      const events = yield* Stream.fromEffect(Effect.andThen(Doubles.loseNow(key), Effect.never)).pipe(
+        Lock.guardStream(a),
+        Lock.guardStream(b),
+        Stream.catch(({ _tag }) => Stream.make(_tag)),
+        Stream.runCollect
+      )
+      assert.deepStrictEqual(events, ["LockLost"])
+    }).pipe(Effect.scoped, Effect.provide([Memory.layer(), Logger.layer([])]))
+)

@@ -34,6 +34,12 @@ export interface Closed {
   readonly metadata?: Readonly<Record<string, string>>
 }
 
+/** The lock that names the newest call with `supersede`. */
+export interface Ticket {
+  readonly key: string
+  readonly metadata: Readonly<Record<string, string>>
+}
+
 /** The commands, by name. Times are in milliseconds. */
 export interface Commands {
   /** Takes a lock and holds it until `give`. `wait` also limits the wait for a slow server. */
@@ -136,6 +142,8 @@ export interface Commands {
   readonly request: Shown & { readonly answered?: string }
   /** Serves a request with this header, after another holder's request with the header `after`. */
   readonly serve: { readonly header: string; readonly after?: string }
+  /** Makes a ranked call with `supersede`, on a memory backend that holds the ticket `found`. */
+  readonly supersede: { readonly found?: Ticket; readonly rank: number }
   /** Runs a step of `Once` on a store that holds the marks `found`. */
   readonly step: {
     readonly found: Readonly<Record<string, string>>
@@ -226,6 +234,8 @@ export interface Answers {
   readonly claimBeside: { readonly said: string; readonly left: string }
   readonly request: { readonly said: string; readonly header: string }
   readonly serve: { readonly status: number; readonly body: string }
+  /** `left` is the ticket that the call has written, or that has refused it. */
+  readonly supersede: { readonly said: string; readonly left: Ticket | undefined }
   readonly step: { readonly said: string; readonly left: Readonly<Record<string, string>> }
 }
 
