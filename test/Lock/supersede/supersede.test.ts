@@ -1,5 +1,5 @@
 import { assert, describe, it } from "@effect/vitest"
-import { Cause, Effect, Exit, Fiber, Layer, Logger, Metric, Schedule, Scope, Stream } from "effect"
+import { Effect, Exit, Fiber, Layer, Logger, Metric, Schedule, Scope, Stream } from "effect"
 import { TestClock } from "effect/testing"
 import {
   Flight,
@@ -239,11 +239,10 @@ describe("supersede", () => {
         // @ts-expect-error
         job: Job.guard(Effect.void, "key", { supersede: true, atMostFor: 1000 }),
         // @ts-expect-error
-        defaults: Effect.provideService(Lock.guard(Effect.void, "key"), LockDefaults, { supersede: true })
+        defaults: Effect.provideService(Lock.guard(Effect.void, "key"), LockDefaults, { supersede: true }),
+        // @ts-expect-error
+        layer: Effect.provide(Lock.guard(Effect.void, "key"), MemoryLock.layer({ defaults: { supersede: true } }))
       }
-      // @ts-expect-error
-      const layer = yield* Effect.exit(MemoryLock.make({ defaults: { supersede: true } }))
-      assert.include(Exit.isFailure(layer) ? Cause.pretty(layer.cause) : "", "only as an option of withLock or guard")
       for (const [name, call] of Object.entries(calls)) {
         assert.strictEqual(outcomeOf(yield* Effect.exit(call)), "InvalidLockRequest(supersede)", name)
       }
