@@ -239,13 +239,14 @@ describe("supersede", () => {
         // @ts-expect-error
         job: Job.guard(Effect.void, "key", { supersede: true, atMostFor: 1000 }),
         // @ts-expect-error
-        defaults: Effect.provideService(Lock.guard(Effect.void, "key"), LockDefaults, { supersede: true }),
-        // @ts-expect-error
-        layer: Effect.provide(Lock.guard(Effect.void, "key"), MemoryLock.layer({ defaults: { supersede: true } }))
+        defaults: Effect.provideService(Lock.guard(Effect.void, "key"), LockDefaults, { supersede: true })
       }
       for (const [name, call] of Object.entries(calls)) {
         assert.strictEqual(outcomeOf(yield* Effect.exit(call)), "InvalidLockRequest(supersede)", name)
       }
+      // @ts-expect-error
+      const asDefault = Effect.provide(withLock("key"), MemoryLock.layer({ defaults: { supersede: true } }))
+      assert.include((yield* Effect.flip(asDefault)).message, "only as an option of withLock or guard")
       const backend = yield* LockBackend
       const withoutBreak = Layer.effect(LockBackend, LockBackend.make({ ...backend, break: undefined }))
       const exit = yield* Effect.exit(Effect.provide(withLock("key", loose), withoutBreak))
