@@ -214,42 +214,42 @@ describe("supersede", () => {
       const calls: Record<string, Effect.Effect<unknown, unknown, LockBackend | Scope.Scope>> = {
         noWait: Lock.guard(Effect.void, "key", { supersede: true, wait: 0 }),
         noRank: Lock.guard(Effect.void, "key", { supersede: { rank: NaN } }),
-        // @ts-expect-error the types refuse each of the following too
+        // @ts-expect-error no rank
         misspelt: Lock.guard(Effect.void, "key", { supersede: { rnak: 1 } }),
-        // @ts-expect-error
+        // @ts-expect-error no such option
         reader: Lock.guardRead(Effect.void, "key", { supersede: true }),
-        // @ts-expect-error
+        // @ts-expect-error no such option
         scopedReader: Lock.withReadLock("key", { supersede: true }),
-        // @ts-expect-error
+        // @ts-expect-error no such option
         ifAvailable: Lock.guardIfAvailable(Effect.void, "key", { supersede: true }),
-        // @ts-expect-error
+        // @ts-expect-error no such option
         all: Lock.guardAll(Effect.void, ["a", "b"], { supersede: true }),
-        // @ts-expect-error
+        // @ts-expect-error no such option
         scopedAll: Lock.withLocks(["a", "b"], { supersede: true }),
-        // @ts-expect-error
+        // @ts-expect-error no such option
         any: Lock.withLockOfAny(["a", "b"], { supersede: true }),
-        // @ts-expect-error
+        // @ts-expect-error no such option
         permits: Permits.make("slots", 2, { supersede: true }).withPermit(Effect.void),
-        // @ts-expect-error
+        // @ts-expect-error no such option
         once: Once.run("key", step, { supersede: true }),
-        // @ts-expect-error
+        // @ts-expect-error no such option
         flight: Flight.make({ ...flight, supersede: true }),
-        // @ts-expect-error
+        // @ts-expect-error no such option
         leader: Leader.run("key", () => Effect.void, { supersede: true }),
-        // @ts-expect-error
+        // @ts-expect-error no such option
         job: Job.guard(Effect.void, "key", { supersede: true, atMostFor: 1000 }),
-        // @ts-expect-error
+        // @ts-expect-error no such option
         defaults: Effect.provideService(Lock.guard(Effect.void, "key"), LockDefaults, { supersede: true })
       }
       for (const [name, call] of Object.entries(calls)) {
         assert.strictEqual(outcomeOf(yield* Effect.exit(call)), "InvalidLockRequest(supersede)", name)
       }
-      // @ts-expect-error
+      // @ts-expect-error no such option
       const asDefault = Effect.provide(withLock("key"), MemoryLock.layer({ defaults: { supersede: true } }))
       assert.include((yield* Effect.flip(asDefault)).message, "only as an option of withLock or guard")
       const backend = yield* LockBackend
       const withoutBreak = Layer.effect(LockBackend, LockBackend.make({ ...backend, break: undefined }))
-      const exit = yield* Effect.exit(Effect.provide(withLock("key", loose), withoutBreak))
+      const exit = yield* Effect.exit(Effect.provide(withLock("key", newest), withoutBreak))
       assert.strictEqual(outcomeOf(exit), "LockBackendError(Misconfigured)")
     }).pipe(Effect.provide(MemoryLock.layer())))
 })

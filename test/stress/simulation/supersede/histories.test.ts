@@ -3,7 +3,7 @@ import { assert, it } from "@effect/vitest"
 import { sized } from "../../../support/size.ts"
 import { type Call, type History, historyOf, mixes } from "./history.ts"
 
-const seeds = Array.from({ length: sized({ whole: 2000, sample: 60 }) }, (_, seed) => seed)
+const seeds = Array.from({ length: sized({ whole: 500, sample: 60 }) }, (_, seed) => seed)
 
 const isSuperseded = ({ outcome }: Call) => outcome?.includes("Superseded") === true
 

@@ -226,7 +226,7 @@ const programOf = (call: Call, { enter, finish, leave }: Stages): Effect.Effect<
       }))
     case "stalled reader":
       return Effect.scoped(Effect.gen(function*() {
-        const leases: Array<Lease.Lease> = [yield* lock, yield* Permits.make("slots", 1).takeScoped(1)]
+        const leases: Array<Lease> = [yield* lock, yield* Permits.make("slots", 1).takeScoped(1)]
         const [inner, outer] = call.index % 2 === 1 ? leases : leases.toReversed()
         const source = Stream.unwrap(Effect.as(resource, Stream.forever(Stream.make(1))))
         let chunks = 0
