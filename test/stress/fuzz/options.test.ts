@@ -62,7 +62,9 @@ const checkLockCall = (key: string, options: unknown, what: string) =>
       assert.strictEqual(count("release"), 0, `${what}: something was sent`)
       return "refused"
     }
-    assert.strictEqual(count("acquire"), count("release"), what)
+    // Nobody releases the ticket of `supersede`.
+    const tickets = (options as LockOptions | undefined)?.supersede ? 1 : 0
+    assert.strictEqual(count("acquire"), count("release") + tickets, what)
     const left = yield* real.inspect({ key, budget: Duration.seconds(1) })
     assert.deepStrictEqual(left.filter(({ ownerId }) => !ownerId.startsWith("closed:")), [], what)
     return "granted"
