@@ -1,7 +1,7 @@
-// Lets a build for another package than effect-lock replace src/internal/contract/packaging.ts.
+// Lets a build for another package than effect-lock replace src/internal/common/copies/packaging.ts.
 import * as path from "node:path"
 
-export const defaultPackaging = path.join(path.dirname(import.meta.dirname), "src/internal/contract/packaging.ts")
+export const defaultPackaging = path.join(path.dirname(import.meta.dirname), "src/internal/common/copies/packaging.ts")
 
 /** @type {(file: string) => import("rolldown").Plugin} */
 export const packagingFrom = (file) => ({

@@ -7,7 +7,7 @@ import * as Duration from "effect/Duration"
 import { NodeInspectSymbol } from "effect/Inspectable"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import { inWords, isReading, Part, shared, sumsOf } from "./internal/contract/parts.ts"
+import { inWords, isReading, Part, shared, sumsOf } from "./internal/common/contract/parts.ts"
 
 /**
  * One holder of a lock.

@@ -6,7 +6,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import * as TestClock from "effect/testing/TestClock"
-import { logWarning } from "../internal/contract/log.ts"
+import { logWarning } from "../internal/common/telemetry/log.ts"
 import * as BackendLaws from "./BackendLaws.ts"
 import { type Law, OnExcused } from "./Law.ts"
 

@@ -1,6 +1,6 @@
 /** Permits and readers as a version left them on a server. A part of `records.ts`. */
 import { Effect } from "effect"
-import { type Part, reader } from "../../src/internal/contract/parts.ts"
+import { type Part, reader } from "../../src/internal/common/contract/parts.ts"
 import type { Version } from "../support/released/versions.ts"
 import type { Commands } from "../support/released/workerProtocol.ts"
 import type { Known } from "./records.ts"

@@ -2,7 +2,7 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber } from "effect"
-import { reader } from "../../src/internal/contract/parts.ts"
+import { reader } from "../../src/internal/common/contract/parts.ts"
 import { refused } from "../support/backends/operations.ts"
 import { isInstalled, operations, recordWakeUps, start } from "../support/backends/redisLocks.ts"
 import { latest, startVersion } from "../support/released/versions.ts"

@@ -1,6 +1,6 @@
 /** Scenarios of a deployment, in which two versions use one lock. */
 import { Effect, Fiber, Option, type Scope } from "effect"
-import { type Part, reader } from "../../src/internal/contract/parts.ts"
+import { type Part, reader } from "../../src/internal/common/contract/parts.ts"
 import type { Version } from "../support/released/versions.ts"
 
 /** A version with a name for messages. */

@@ -1,6 +1,6 @@
 /** The queue entries and reservations of waiters, as a version left them on a server. A part of `records.ts`. */
 import { Effect, type Scope } from "effect"
-import { type Part, reader, whole } from "../../src/internal/contract/parts.ts"
+import { type Part, reader, whole } from "../../src/internal/common/contract/parts.ts"
 import type { Store, Stored } from "../support/released/stores.ts"
 import type { Version } from "../support/released/versions.ts"
 import type { Commands } from "../support/released/workerProtocol.ts"

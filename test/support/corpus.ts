@@ -4,7 +4,7 @@
  * Every run draws the same input: a failure names its seed, and `EFFECT_LOCK_HOSTILE_SEED` draws another one.
  * `EFFECT_LOCK_HOSTILE` raises the number of inputs per test.
  */
-import { invalidKey } from "../../src/internal/contract/names.ts"
+import { invalidKey } from "../../src/internal/common/names/names.ts"
 import { hostileKeys } from "../../src/testing/laws/names.ts"
 import { sized } from "./size.ts"
 

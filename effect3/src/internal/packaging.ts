@@ -1,5 +1,5 @@
 /**
- * Replaces `src/internal/contract/packaging.ts` in this package. Its command then gives the library's advice, and its
+ * Replaces `src/internal/common/copies/packaging.ts` in this package. Its command then gives the library's advice, and its
  * copies share their state only with each other.
  */
 

@@ -2,7 +2,7 @@
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import { whereToSetTimeout } from "../../internal/contract/timeoutAdvice.ts"
+import { whereToSetTimeout } from "../../internal/common/errors/timeoutAdvice.ts"
 import type * as LockBackend from "../../LockBackend.ts"
 import type * as LockOptions from "../../LockOptions.ts"
 import { BoundedMap, BoundedSet } from "../support/boundedCollections.ts"

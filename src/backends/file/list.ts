@@ -1,7 +1,7 @@
 /** Lists the held locks by reading their directories. */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import { decode, encode, fileName } from "../../internal/contract/encodedName.ts"
+import { decode, encode, fileName } from "../../internal/common/names/encodedName.ts"
 import type * as LockBackend from "../../LockBackend.ts"
 import { type FileStore, orElseMissing } from "./disk.ts"
 import { type FileFailure, isForeignEntry } from "./errors.ts"

@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import type * as FileSystem from "effect/FileSystem"
-import { warning } from "../../internal/contract/warnOnce.ts"
+import { warning } from "../../internal/common/telemetry/warnOnce.ts"
 
 /** Logs one warning if the mounts of this process show that `directory`, an absolute path, is private. */
 export const warnOfPrivateTmp = (fs: FileSystem.FileSystem, directory: string): Effect.Effect<void> =>

@@ -11,7 +11,7 @@
  */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import { fileName } from "../../internal/contract/encodedName.ts"
+import { fileName } from "../../internal/common/names/encodedName.ts"
 import * as Lease from "../../Lease.ts"
 import { randomId } from "../support/randomId.ts"
 import { stamp } from "../support/stamp.ts"

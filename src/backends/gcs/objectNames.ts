@@ -8,8 +8,8 @@
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
-import { decode, encode, fileName, maxEncodedLength } from "../../internal/contract/encodedName.ts"
-import { invalidNamespace } from "../../internal/contract/names.ts"
+import { decode, encode, fileName, maxEncodedLength } from "../../internal/common/names/encodedName.ts"
+import { invalidNamespace } from "../../internal/common/names/names.ts"
 
 /** A bucket, and the prefix of one namespace's objects. */
 export interface Location {

@@ -6,7 +6,7 @@
  */
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
-import { logWarning } from "../../internal/contract/log.ts"
+import { logWarning } from "../../internal/common/telemetry/log.ts"
 import { SharedFiber } from "../support/sharedFiber.ts"
 
 /** Loads a user's credentials. */

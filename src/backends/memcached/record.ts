@@ -6,7 +6,7 @@ import * as Duration from "effect/Duration"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { drainingIf, type Holder } from "../../Holder.ts"
-import { encode, sha256 } from "../../internal/contract/encodedName.ts"
+import { encode, sha256 } from "../../internal/common/names/encodedName.ts"
 
 /**
  * The value of a lock. `grant` is unique, so a delayed write can't pass for a later grant of the same owner id. `since`

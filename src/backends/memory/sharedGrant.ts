@@ -1,7 +1,7 @@
 /**
  * The state of a memory lock while callers hold permits or read locks on it.
  */
-import { type Part, shared, summaryOf } from "../../internal/contract/parts.ts"
+import { type Part, shared, summaryOf } from "../../internal/common/contract/parts.ts"
 import { type Tally, tallyOf } from "../support/fairness/reservationRule.ts"
 import type { Grant } from "./store.ts"
 

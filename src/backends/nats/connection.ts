@@ -12,7 +12,7 @@ import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Random from "effect/Random"
 import type * as Scope from "effect/Scope"
-import { withoutUndefined } from "../../internal/contract/withoutUndefined.ts"
+import { withoutUndefined } from "../../internal/common/options/withoutUndefined.ts"
 import type { BackendReason } from "../../LockError.ts"
 import * as Requests from "../records/clients/requests.ts"
 

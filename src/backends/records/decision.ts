@@ -2,7 +2,7 @@
  * The input and result of an operation on permits or read locks. `parts.ts` computes the reply and the new record from
  * the current record, and `writeBatch.ts` writes the new record.
  */
-import type { Part } from "../../internal/contract/parts.ts"
+import type { Part } from "../../internal/common/contract/parts.ts"
 import type * as Lease from "../../Lease.ts"
 import type { Entry, LockRecord } from "./record.ts"
 

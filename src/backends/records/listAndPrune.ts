@@ -4,7 +4,7 @@
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import { encode, maxEncodedLength } from "../../internal/contract/encodedName.ts"
+import { encode, maxEncodedLength } from "../../internal/common/names/encodedName.ts"
 import type { HeldKey, HeldName } from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
 import { misconfigured } from "../support/options/layerOptions.ts"

@@ -7,7 +7,7 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type { Holder } from "../../Holder.ts"
-import { maxInspected, summaryOf } from "../../internal/contract/parts.ts"
+import { maxInspected, summaryOf } from "../../internal/common/contract/parts.ts"
 import { type Waiter, waiterOf } from "../../Status.ts"
 import type * as Observations from "../support/expiry/observations.ts"
 import { stamp } from "../support/stamp.ts"

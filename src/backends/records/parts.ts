@@ -4,7 +4,7 @@
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import { type Part, whole } from "../../internal/contract/parts.ts"
+import { type Part, whole } from "../../internal/common/contract/parts.ts"
 import type * as LockBackend from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
 import { fits, tallyOf } from "../support/fairness/reservationRule.ts"

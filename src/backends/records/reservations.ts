@@ -3,7 +3,7 @@
  * waiter writes a reservation, which keeps room free for it. If one owner holds the whole lock, the waiter records
  * itself as next in line (`successor.ts`).
  */
-import { type Part, whole } from "../../internal/contract/parts.ts"
+import { type Part, whole } from "../../internal/common/contract/parts.ts"
 import type { AcquireRequest, Held } from "../../LockBackend.ts"
 import { tallyOf, Waiter } from "../support/fairness/reservationRule.ts"
 import * as Tombstones from "../support/tombstones.ts"

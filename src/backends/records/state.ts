@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
-import { fileName } from "../../internal/contract/encodedName.ts"
+import { fileName } from "../../internal/common/names/encodedName.ts"
 import type * as Lease from "../../Lease.ts"
 import { BoundedMap } from "../support/boundedCollections.ts"
 import * as Observations from "../support/expiry/observations.ts"

@@ -12,7 +12,7 @@ import * as Duration from "effect/Duration"
 import * as Schema from "effect/Schema"
 import * as Struct from "effect/Struct"
 import { closed } from "../../Holder.ts"
-import { isPart, type Part } from "../../internal/contract/parts.ts"
+import { isPart, type Part } from "../../internal/common/contract/parts.ts"
 import { reservedFor, type Waiter } from "../support/fairness/reservationRule.ts"
 import * as Record from "./record.ts"
 

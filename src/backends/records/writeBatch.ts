@@ -8,7 +8,7 @@
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Random from "effect/Random"
-import type { Part } from "../../internal/contract/parts.ts"
+import type { Part } from "../../internal/common/contract/parts.ts"
 import * as Lease from "../../Lease.ts"
 import type { BackendReason } from "../../LockError.ts"
 import { budgetExhausted } from "../support/budget.ts"

@@ -7,7 +7,7 @@
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
-import type { Part } from "../../internal/contract/parts.ts"
+import type { Part } from "../../internal/common/contract/parts.ts"
 import type { BackendReason } from "../../LockError.ts"
 import type { Budget } from "../support/budget.ts"
 import * as Observations from "../support/expiry/observations.ts"

@@ -2,7 +2,7 @@
  * Reads a lock's status (its holders and waiters): calls the status script and parses the reply.
  */
 import * as Effect from "effect/Effect"
-import { isPart, type Part, sumsOf, whole } from "../../internal/contract/parts.ts"
+import { isPart, type Part, sumsOf, whole } from "../../internal/common/contract/parts.ts"
 import type { StatusReply, StatusRequest } from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
 import { type Waiter, waiterOf } from "../../Status.ts"

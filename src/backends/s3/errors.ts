@@ -1,7 +1,7 @@
 /**
  * The errors that only S3 has. `records/clients/aws/client.ts` translates those that all AWS services share.
  */
-import { hasMark } from "../../internal/contract/reasonMarks.ts"
+import { hasMark } from "../../internal/common/errors/reasonTraits.ts"
 import { type BackendReason, Unauthorized } from "../../LockError.ts"
 import * as Aws from "../records/clients/aws/client.ts"
 import type * as Requests from "../records/clients/requests.ts"

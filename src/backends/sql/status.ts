@@ -1,7 +1,7 @@
 /**
  * Converts a lock's row into its status: the holder, the waiters and the reservation.
  */
-import { decode } from "../../internal/contract/encodedName.ts"
+import { decode } from "../../internal/common/names/encodedName.ts"
 import type { StatusReply } from "../../LockBackend.ts"
 import { type Waiter, waiterOf } from "../../Status.ts"
 import type { ReservationView } from "./parts/reservationView.ts"

@@ -4,7 +4,7 @@
 import * as DateTime from "effect/DateTime"
 import * as Option from "effect/Option"
 import { escaped, format, type Holder, rounded } from "../../Holder.ts"
-import { inWords, maxInspected, shared, summaryOf } from "../../internal/contract/parts.ts"
+import { inWords, maxInspected, shared, summaryOf } from "../../internal/common/contract/parts.ts"
 import { pauseEndOf } from "../../internal/job/storage/format.ts"
 import * as Status from "../../Status.ts"
 

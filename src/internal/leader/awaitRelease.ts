@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import type { Lease } from "../../Lease.ts"
-import { unlessAbandoned } from "../contract/testClock.ts"
+import { unlessAbandoned } from "../common/time/testClock.ts"
 import { isStartedUnder } from "../lock/guarding/leaseContext.ts"
 import { LeaseHandle } from "../lock/holding/leaseHandle.ts"
 

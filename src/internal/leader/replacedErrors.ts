@@ -5,7 +5,7 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import { LockLost } from "../../LockError.ts"
-import { logWarning } from "../contract/log.ts"
+import { logWarning } from "../common/telemetry/log.ts"
 
 /** Logs the typed errors with which `work` ends after its term. Its defects are reported by `runUntilStopped`. */
 export const logReplacedErrors = <A, E, R>(

@@ -3,7 +3,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import { invalidKey } from "../../internal/contract/names.ts"
+import { invalidKey } from "../../internal/common/names/names.ts"
 import type { Law } from "../Law.ts"
 import { law } from "./law.ts"
 import type { Check, Grant, Probe } from "./probe.ts"

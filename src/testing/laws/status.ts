@@ -3,7 +3,7 @@
  */
 import * as Duration from "effect/Duration"
 import * as Option from "effect/Option"
-import { isSamePart, type Part, whole } from "../../internal/contract/parts.ts"
+import { isSamePart, type Part, whole } from "../../internal/common/contract/parts.ts"
 import type { StatusReply } from "../../LockBackend.ts"
 import type { Waiter } from "../../Status.ts"
 import type { Law } from "../Law.ts"

@@ -14,7 +14,7 @@ import {
   Permits,
   withLock
 } from "../../../src/index.ts"
-import { ForeignTransaction } from "../../../src/internal/contract/lockInTransaction.ts"
+import { ForeignTransaction } from "../../../src/internal/common/transactions/lockInTransaction.ts"
 import * as MemoryLock from "../../../src/layers/Memory.ts"
 import * as FaultyBackend from "../../../src/testing/FaultyBackend.ts"
 import { outcomeOf } from "../../support/supersede.ts"

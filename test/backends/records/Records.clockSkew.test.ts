@@ -6,7 +6,7 @@ import { Clock, Duration, Effect, Fiber, Option, type Scope, Stream } from "effe
 import { type LockBackend, Throttled, Unauthorized } from "effect-lock"
 import * as Records from "effect-lock/layers/Records"
 import { TestClock } from "effect/testing"
-import { type Part, reader } from "../../../src/internal/contract/parts.ts"
+import { type Part, reader } from "../../../src/internal/common/contract/parts.ts"
 import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
 import { operationsWith } from "../../support/backends/operations.ts"
 import { sized } from "../../support/size.ts"

@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Logger } from "effect"
 import { Job, Lock, LockBackend } from "effect-lock"
-import { encode } from "../../../src/internal/contract/encodedName.ts"
+import { encode } from "../../../src/internal/common/names/encodedName.ts"
 import { pausePrefix, recordId, recordKeyOf } from "../../../src/internal/job/storage/format.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { until } from "../../support/until.ts"

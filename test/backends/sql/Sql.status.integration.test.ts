@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Option } from "effect"
 import { Lock, LockBackend, Status } from "effect-lock"
 import { entryLifetimeSeconds, ownerIn, parseQueue } from "../../../src/backends/sql/postgres/queueEntries.ts"
-import { isPart } from "../../../src/internal/contract/parts.ts"
+import { isPart } from "../../../src/internal/common/contract/parts.ts"
 import {
   budget,
   databases,

@@ -10,7 +10,7 @@ import { nameOf } from "../../../src/backends/memcached/record.ts"
 import type { RedisClient } from "../../../src/backends/redis/connection/client.ts"
 import * as redisKeys from "../../../src/backends/redis/keys.ts"
 import * as redlockNode from "../../../src/backends/redlock/redisNode.ts"
-import * as encodedName from "../../../src/internal/contract/encodedName.ts"
+import * as encodedName from "../../../src/internal/common/names/encodedName.ts"
 import {
   count,
   Draw,

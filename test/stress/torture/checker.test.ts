@@ -1,6 +1,6 @@
 import { assert, describe, it } from "@effect/vitest"
 import type { Call, History, Hold } from "../../../src/cli/drill/history.ts"
-import { type Part, reader } from "../../../src/internal/contract/parts.ts"
+import { type Part, reader } from "../../../src/internal/common/contract/parts.ts"
 import { checkHistory, nameOf } from "./checker.ts"
 
 const of = (permits: number, limit: number): Part => ({ permits, limit })

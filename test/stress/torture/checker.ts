@@ -10,7 +10,7 @@
  */
 import * as Checker from "../../../src/cli/drill/checker.ts"
 import type { History, Hold } from "../../../src/cli/drill/history.ts"
-import { inWords, isReading, type Part, whole } from "../../../src/internal/contract/parts.ts"
+import { inWords, isReading, type Part, whole } from "../../../src/internal/common/contract/parts.ts"
 import type { AftermathRule } from "./aftermath.ts"
 
 export type Rule = Checker.Rule | AftermathRule | "P1" | "P2" | "P3"

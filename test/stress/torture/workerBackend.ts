@@ -9,7 +9,7 @@ import type * as Path from "effect/Path"
 import * as Redacted from "effect/Redacted"
 import type * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
-import { maxPermits, type Part } from "../../../src/internal/contract/parts.ts"
+import { maxPermits, type Part } from "../../../src/internal/common/contract/parts.ts"
 import type { BackendSetup, Flaw } from "./messages.ts"
 
 export const namespace = "torture"

@@ -20,7 +20,7 @@ import * as Option from "effect/Option"
 import * as Random from "effect/Random"
 // A released version runs this file too, and has no such export.
 import * as Package from "effect-lock"
-import { isReading, type Part } from "../../../src/internal/contract/parts.ts"
+import { isReading, type Part } from "../../../src/internal/common/contract/parts.ts"
 import { nameOf } from "./checker.ts"
 
 export type Workload = "lock" | "leader" | "job" | "once" | "flight" | "all keys" | "any key" | "parts" | "kept parts"

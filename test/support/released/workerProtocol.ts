@@ -1,5 +1,5 @@
 /** The commands and answers of `worker.ts`: plain data, sent over its standard streams. */
-import type { Part } from "../../../src/internal/contract/parts.ts"
+import type { Part } from "../../../src/internal/common/contract/parts.ts"
 import type { JobStatus } from "../../../src/promises/jobs.ts"
 
 interface OnLock {

@@ -7,7 +7,7 @@
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import type { Cluster, Redis } from "ioredis"
-import { pauseConnection } from "../../../internal/contract/testClock.ts"
+import { pauseConnection } from "../../../internal/common/time/testClock.ts"
 import { type BackendReason, Misconfigured } from "../../../LockError.ts"
 import type { Failovers } from "../../support/connection/failovers.ts"
 import { closed, hasSystemCode, isClientRejected, isReply, isRetryingSentinels, reasonOf } from "../errors.ts"

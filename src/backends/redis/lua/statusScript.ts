@@ -2,7 +2,7 @@
  * The script that reads a lock's holders and waiters. Expired holders and dead waiters may still be stored: the script
  * omits them from its reply, but deletes nothing. `partScripts.ts` and `queueExpiry.ts` describe the stored formats.
  */
-import { maxInspected } from "../../../internal/contract/parts.ts"
+import { maxInspected } from "../../../internal/common/contract/parts.ts"
 import { maxListedWaiters } from "../../../Status.ts"
 import { type RedisScript, scriptWithUndeclaredKeys } from "../connection/client.ts"
 import { subscriberCount } from "./lockScripts.ts"

@@ -8,7 +8,7 @@
  */
 import * as Result from "effect/Result"
 import type { Holder } from "../../../Holder.ts"
-import { isPart, type Part } from "../../../internal/contract/parts.ts"
+import { isPart, type Part } from "../../../internal/common/contract/parts.ts"
 import type { Protocol } from "../../../LockError.ts"
 import type { Rival } from "../../support/fairness/reservationRule.ts"
 import { holderOf, malformedRow } from "../table/row.ts"

@@ -6,7 +6,7 @@
  * other cases.
  */
 import * as Effect from "effect/Effect"
-import type { Part } from "../../../internal/contract/parts.ts"
+import type { Part } from "../../../internal/common/contract/parts.ts"
 import type { Acquired, AcquireRequest } from "../../../LockBackend.ts"
 import { tallyOf } from "../../support/fairness/reservationRule.ts"
 import { type Members, replies } from "../batches.ts"

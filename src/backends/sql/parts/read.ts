@@ -10,7 +10,7 @@
 import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import type { Holder } from "../../../Holder.ts"
-import { type Part, shared, summaryOf } from "../../../internal/contract/parts.ts"
+import { type Part, shared, summaryOf } from "../../../internal/common/contract/parts.ts"
 import type { Held } from "../../../LockBackend.ts"
 import type { Failure } from "../errors.ts"
 import { checkSession } from "../mysql.ts"

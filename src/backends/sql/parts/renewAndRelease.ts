@@ -6,7 +6,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import { shared } from "../../../internal/contract/parts.ts"
+import { shared } from "../../../internal/common/contract/parts.ts"
 import type { Lost, ReleaseRequest, Renewed, RenewRequest } from "../../../LockBackend.ts"
 import { type Members, replies, type Send } from "../batches.ts"
 import type { Failure } from "../errors.ts"

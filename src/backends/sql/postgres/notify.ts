@@ -6,7 +6,7 @@
  * The statement is then sent again without the NOTIFY, and waiters find the free lock by polling.
  */
 import * as Effect from "effect/Effect"
-import { logWarning } from "../../../internal/contract/log.ts"
+import { logWarning } from "../../../internal/common/telemetry/log.ts"
 import { type Failure, isQueueFull } from "../errors.ts"
 import { oncePerMinute, type Row, type Send } from "../pool/client.ts"
 

@@ -6,7 +6,7 @@
  */
 import * as Effect from "effect/Effect"
 import type { SqlClient } from "effect/sql/SqlClient"
-import { logWarning } from "../../../internal/contract/log.ts"
+import { logWarning } from "../../../internal/common/telemetry/log.ts"
 
 /**
  * Whether the table stores locks or fencing tokens. The warning tells users where to set the table's name: a lock

@@ -2,7 +2,7 @@
  * A waiter's reservation of a whole lock, as the backends of `withFairness.ts` store it: `<first grant>-<since>-<owner id>`.
  * The owner id is encoded, so the text can be part of a file name.
  */
-import { decode, encode } from "../../../internal/contract/encodedName.ts"
+import { decode, encode } from "../../../internal/common/names/encodedName.ts"
 
 /** Says which waiter gets the lock next. */
 export interface Reservation {

@@ -1,7 +1,7 @@
 /**
  * The TLS settings of our own HTTP clients.
  */
-import { withoutUndefined } from "../../../internal/contract/withoutUndefined.ts"
+import { withoutUndefined } from "../../../internal/common/options/withoutUndefined.ts"
 import { requestedCheck } from "../connection/certificateCheck.ts"
 
 /** TLS settings, named as in Node's `tls.connect`. */

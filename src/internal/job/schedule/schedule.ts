@@ -10,7 +10,7 @@ import * as Pull from "effect/Pull"
 import * as Schedule from "effect/Schedule"
 import { invalid, InvalidLockRequest } from "../../../LockError.ts"
 import { resolveDuration } from "../../../LockOptions.ts"
-import { refuseFields } from "../../contract/unknownOptions.ts"
+import { refuseFields } from "../../common/options/unknownOptions.ts"
 import { messageOf } from "../messageOf.ts"
 import { upToAYear } from "../options.ts"
 

@@ -2,8 +2,8 @@
  * Makes an `AbortSignal` find out whether its work must stop whenever the signal is read. Timers can't fire during long
  * synchronous work, so a signal that only a timer aborts would let the work write after its lease has expired.
  */
-import { checksKey, type SignalChecks } from "../../contract/copies.ts"
-import { storeMessage } from "../../contract/storeMessage.ts"
+import { checksKey, type SignalChecks } from "../../common/copies/copies.ts"
+import { storeMessage } from "../../common/errors/storeMessage.ts"
 
 /** Runs `check` before each reading of `aborted`, `reason` or `throwIfAborted()`. `check` may abort the signal. */
 export const checkOnRead = (controller: AbortController, check: () => void): void => {

@@ -4,7 +4,7 @@
 import type * as Scope from "effect/Scope"
 import * as Lease from "../../../Lease.ts"
 import type { LockLost } from "../../../LockError.ts"
-import type { ContextLease, ScopedLease, SharedLossWatcher } from "../../contract/copies.ts"
+import type { ContextLease, ScopedLease, SharedLossWatcher } from "../../common/copies/copies.ts"
 import { ignoreThrows } from "../support/catchThrows.ts"
 import { clockNoise } from "../support/timer.ts"
 

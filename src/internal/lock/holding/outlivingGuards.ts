@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import type * as Scope from "effect/Scope"
-import { unlessAbandoned } from "../../contract/testClock.ts"
+import { unlessAbandoned } from "../../common/time/testClock.ts"
 import type { Timer } from "../support/timer.ts"
 import type { HeldLease } from "./heldLease.ts"
 

@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
 import { roundOff, type Stamp } from "../../../Lease.ts"
-import { isReading, type Part } from "../../contract/parts.ts"
+import { isReading, type Part } from "../../common/contract/parts.ts"
 
 /** The members of `HeldLease` that this file needs. */
 export interface SupersededLease {

@@ -12,7 +12,7 @@
 import * as Duration from "effect/Duration"
 import * as Option from "effect/Option"
 import type { ReleaseRequest } from "../../../LockBackend.ts"
-import type { Part } from "../../contract/parts.ts"
+import type { Part } from "../../common/contract/parts.ts"
 
 /** Identifies the lock to release, and the owner that holds it. */
 export interface ReleaseTarget {

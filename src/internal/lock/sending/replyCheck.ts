@@ -8,7 +8,7 @@ import * as Option from "effect/Option"
 import type { Holder } from "../../../Holder.ts"
 import type { Acquired, Held, Lost, Renewed } from "../../../LockBackend.ts"
 import { LockBackendError, Protocol } from "../../../LockError.ts"
-import { isPart } from "../../contract/parts.ts"
+import { isPart } from "../../common/contract/parts.ts"
 import type { Call } from "./callTimeout.ts"
 
 const tagOf = (reply: unknown): unknown =>

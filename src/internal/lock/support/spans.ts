@@ -13,7 +13,7 @@ import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Tracer from "effect/Tracer"
 import type { Holder } from "../../../Holder.ts"
-import { type Metadata, traceOf, withTrace } from "../../contract/metadata.ts"
+import { type Metadata, traceOf, withTrace } from "../../common/options/metadata.ts"
 import { ignoreThrows, tryOr } from "./catchThrows.ts"
 import { errorType, type Telemetry } from "./telemetry.ts"
 

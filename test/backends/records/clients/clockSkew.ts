@@ -1,7 +1,7 @@
 /** Histories for stores whose answers pass a machine with another clock. */
 import { assert } from "@effect/vitest"
 import { Duration, Effect, Schedule } from "effect"
-import type { Part } from "../../../../src/internal/contract/parts.ts"
+import type { Part } from "../../../../src/internal/common/contract/parts.ts"
 import { operationsWith } from "../../../support/backends/operations.ts"
 import { backendAt } from "../../../support/backends/storeLocks.ts"
 import { until } from "../../../support/until.ts"

@@ -4,7 +4,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber, Logger, Option } from "effect"
 import { malformedRow } from "../../../../src/backends/sql/table/row.ts"
-import { type Part, reader } from "../../../../src/internal/contract/parts.ts"
+import { type Part, reader } from "../../../../src/internal/common/contract/parts.ts"
 import { tokenOf } from "../../../support/backends/operations.ts"
 import { immediately } from "../../../support/immediately.ts"
 import { sized } from "../../../support/size.ts"

@@ -6,7 +6,7 @@
 import { assert, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Latch } from "effect"
 import type { SqlClient } from "effect/sql/SqlClient"
-import type { Part } from "../../../../src/internal/contract/parts.ts"
+import type { Part } from "../../../../src/internal/common/contract/parts.ts"
 import { failureOf, granted, type Operations, operationsWith } from "../../../support/backends/operations.ts"
 import { inTime, until } from "../../../support/until.ts"
 import { describeDatabase } from "../describeDatabase.ts"

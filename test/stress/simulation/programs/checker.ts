@@ -2,7 +2,7 @@
  * Checks a program's history against the README's promises and the tables of docs/locks.md and docs/permits.md. Each
  * rule gives what it finds wrong. Times are milliseconds.
  */
-import { isReading, type Part, whole } from "../../../../src/internal/contract/parts.ts"
+import { isReading, type Part, whole } from "../../../../src/internal/common/contract/parts.ts"
 import type { Call, Fault, History, Holding, Line } from "./history.ts"
 import { callOf, partOf } from "./program.ts"
 

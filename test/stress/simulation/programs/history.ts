@@ -1,7 +1,7 @@
 /**
  * The history of a program's run: only its callers' results, and the log. Times are milliseconds.
  */
-import type { Part } from "../../../../src/internal/contract/parts.ts"
+import type { Part } from "../../../../src/internal/common/contract/parts.ts"
 import type { Lease } from "../../../../src/Lease.ts"
 import type { LockLost } from "../../../../src/LockError.ts"
 import type { LockRequest, Options, Program } from "./program.ts"

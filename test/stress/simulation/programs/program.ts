@@ -1,7 +1,7 @@
 /**
  * A program that uses locks, as data, and as the text that a user would have written. Times are milliseconds.
  */
-import { type Part, reader, whole } from "../../../../src/internal/contract/parts.ts"
+import { type Part, reader, whole } from "../../../../src/internal/common/contract/parts.ts"
 
 export interface Options {
   readonly ttl?: number

@@ -2,7 +2,7 @@
  * What the modelled master has of one lock, read off its keys.
  */
 import { reservationOf } from "../../../../../src/backends/redis/keys.ts"
-import { type Part, summaryOf, whole } from "../../../../../src/internal/contract/parts.ts"
+import { type Part, summaryOf, whole } from "../../../../../src/internal/common/contract/parts.ts"
 import type { RedisServer } from "../../../../support/redisModel/server.ts"
 import { names } from "../../../../support/redisModel/testbed.ts"
 

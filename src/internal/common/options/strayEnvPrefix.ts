@@ -12,7 +12,7 @@ import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import * as Result from "effect/Result"
 import { configCase } from "effect/String"
-import { Misconfigured } from "../../LockError.ts"
+import { Misconfigured } from "../../../LockError.ts"
 
 /**
  * An environment variable that appears unset because junk, such as a byte order mark, precedes its name. `value` is

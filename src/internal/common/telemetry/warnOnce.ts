@@ -3,7 +3,7 @@
  */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
-import { sharedReference } from "./copies.ts"
+import { sharedReference } from "../copies/copies.ts"
 import { logWarning } from "./log.ts"
 
 /**

@@ -9,8 +9,8 @@ import {
   TimedOut,
   Unauthorized,
   Unreachable
-} from "../../LockError.ts"
-import { withMarksOf } from "./reasonMarks.ts"
+} from "../../../LockError.ts"
+import { withMarksOf } from "./reasonTraits.ts"
 
 /** A copy of `reason` with the given `outcome`. */
 export const withOutcome = (reason: BackendReason, outcome: "none" | "unknown"): BackendReason =>

@@ -4,11 +4,11 @@ import { Cause, Effect, Fiber, Layer, Logger, References, Schedule } from "effec
 import { Job, Leader, Lock, type LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { logError, logWarning } from "../../../src/internal/contract/log.ts"
-import { Warned } from "../../../src/internal/contract/warnOnce.ts"
-import * as JobLog from "../../../src/internal/job/log.ts"
-import { immediately } from "../../support/immediately.ts"
-import { backend, unreachable } from "../../support/stubBackend.ts"
+import { logError, logWarning } from "../../../../src/internal/common/telemetry/log.ts"
+import { Warned } from "../../../../src/internal/common/telemetry/warnOnce.ts"
+import * as JobLog from "../../../../src/internal/job/log.ts"
+import { immediately } from "../../../support/immediately.ts"
+import { backend, unreachable } from "../../../support/stubBackend.ts"
 
 /** A logger for all levels, which throws while its disk `isFull`. */
 const makeDisk = () => {

@@ -10,11 +10,11 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
-import { LockLost } from "../../LockError.ts"
+import { LockLost } from "../../../LockError.ts"
+import type { ContextKeys } from "../copies/copies.ts"
+import { logError } from "../telemetry/log.ts"
+import { mayCommitLater } from "../transactions/transactions.ts"
 import { Branches } from "./branches.ts"
-import type { ContextKeys } from "./copies.ts"
-import { logError } from "./log.ts"
-import { mayCommitLater } from "./transactions.ts"
 
 /** Fails with `lost`, for work that the loss has stopped and that has ended with `cause`. */
 export const failWithLoss = <E>(lost: LockLost, cause: Cause.Cause<E>): Effect.Effect<never, E | LockLost> =>

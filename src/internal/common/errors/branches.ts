@@ -10,7 +10,7 @@ import type * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Metric from "effect/Metric"
 import { isTagged } from "effect/Predicate"
-import { branchesTag, type SharedBranches } from "./copies.ts"
+import { branchesTag, type SharedBranches } from "../copies/copies.ts"
 
 /**
  * Observes the fibers that a guard's work starts. Provide it to the work as `Metric.FiberRuntimeMetrics`.

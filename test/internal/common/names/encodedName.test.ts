@@ -1,7 +1,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { decode, encode, fileName, maxEncodedLength } from "../../../src/internal/contract/encodedName.ts"
-import { hostileKeys } from "../../../src/testing/BackendLaws.ts"
+import { decode, encode, fileName, maxEncodedLength } from "../../../../src/internal/common/names/encodedName.ts"
+import { hostileKeys } from "../../../../src/testing/BackendLaws.ts"
 
 describe("encodedName", () => {
   it("encode keeps lower case, digits, - and _, and escapes every other byte", () => {

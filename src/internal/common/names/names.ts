@@ -1,7 +1,7 @@
 /**
  * Validates lock keys, namespaces, owner ids and `Flight` names before they are sent to a server.
  */
-import { invalid, InvalidLockRequest } from "../../LockError.ts"
+import { invalid, InvalidLockRequest } from "../../../LockError.ts"
 
 /** The start of the key of each job's record. These locks are the library's own. */
 export const jobRecordPrefix = "effect-lock/tick/"

@@ -1,8 +1,8 @@
 /**
  * The metadata that describes a lock's holder to waiters, such as its host and its trace id.
  */
-import { traceparent } from "../../Holder.ts"
-import { invalid, InvalidLockRequest, isRecord } from "../../LockError.ts"
+import { traceparent } from "../../../Holder.ts"
+import { invalid, InvalidLockRequest, isRecord } from "../../../LockError.ts"
 
 /**
  * The default, empty metadata of a request. The caller's trace id may still be added to it.

@@ -6,9 +6,9 @@ import {
   hintIfAbandoned,
   unlessAbandoned,
   unlessInterruptedAndAbandoned
-} from "../../../src/internal/contract/testClock.ts"
-import { immediately } from "../../support/immediately.ts"
-import { inRealTime, until } from "../../support/until.ts"
+} from "../../../../src/internal/common/time/testClock.ts"
+import { immediately } from "../../../support/immediately.ts"
+import { inRealTime, until } from "../../../support/until.ts"
 
 const sleep = (millis: number) => Effect.as(Effect.sleep(millis), "slept")
 

@@ -2,8 +2,8 @@
  * Facts about a backend failure that its public fields don't carry. The code that translates a driver's error marks the
  * reason, so that no other code depends on the wording of a message.
  */
-import type { BackendReason } from "../../LockError.ts"
-import { sharedByCopies } from "./copies.ts"
+import type { BackendReason } from "../../../LockError.ts"
+import { sharedByCopies } from "../copies/copies.ts"
 
 export type Mark =
   /** The request timed out behind many others of this process, so it is not logged as a server outage. */

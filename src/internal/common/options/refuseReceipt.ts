@@ -1,5 +1,5 @@
 /** Keeps the receipt of a persistent lock out of fences and SQL guards. */
-import { InvalidLockRequest } from "../../LockError.ts"
+import { InvalidLockRequest } from "../../../LockError.ts"
 
 /** A receipt compiles as a lease if it comes from `JSON.parse`. A fence would then store no token, and stop nobody. */
 export const refuseReceipt = (field: string, held: object): InvalidLockRequest | undefined =>

@@ -13,7 +13,7 @@ import * as Console from "effect/Console"
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import { monotonic, monotonicOf } from "../../Lease.ts"
+import { monotonic, monotonicOf } from "../../../Lease.ts"
 
 /** The method by which the clock of the async API tells whether it currently follows fake timers. */
 export const followsFakeTimers: unique symbol = Symbol.for("effect-lock/followsFakeTimers")

@@ -3,7 +3,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
-import { invalid, InvalidLockRequest, isRecord, shape } from "../../LockError.ts"
+import { invalid, InvalidLockRequest, isRecord, shape } from "../../../LockError.ts"
 
 /**
  * Returns an error if `given` is not an object of options, or has an option that is not in `known`. An option whose
