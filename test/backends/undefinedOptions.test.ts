@@ -2,9 +2,9 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Redis } from "ioredis"
-import * as MongoDb from "../../src/backends/mongodb/client.ts"
-import { type Connect, connector } from "../../src/backends/nats/connection.ts"
 import { poolOf } from "../../src/backends/records/clients/aws/client.ts"
+import * as MongoDb from "../../src/backends/records/stores/mongodb/client.ts"
+import { type Connect, connector } from "../../src/backends/records/stores/nats/connection.ts"
 import { optionsOf, sentinelOptions } from "../../src/backends/redis/connection/options.ts"
 import { Misconfigured } from "../../src/LockError.ts"
 

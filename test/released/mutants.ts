@@ -62,7 +62,7 @@ export const mutants: ReadonlyArray<Mutant> = [
   },
   {
     name: "the escapes in a key of NATS",
-    file: "backends/nats/readAndWrite.ts",
+    file: "backends/records/stores/nats/readAndWrite.ts",
     find: `name.replaceAll("%", "=")`,
     replace: `name.replaceAll("%", "_")`,
     scheme: "nats",
@@ -71,7 +71,7 @@ export const mutants: ReadonlyArray<Mutant> = [
   },
   {
     name: "an attribute of DynamoDB",
-    file: "backends/dynamodb/readAndWrite.ts",
+    file: "backends/records/stores/dynamodb/readAndWrite.ts",
     find: "({ at, name, text, version }: Item",
     replace: "({ at, name, body: text, version }: Item",
     scheme: "dynamodb",

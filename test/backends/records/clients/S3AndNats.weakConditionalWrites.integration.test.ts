@@ -2,8 +2,8 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import * as Nats from "effect-lock/layers/Nats"
-import * as Replicas from "../../../../src/backends/nats/replicas.ts"
 import * as Requests from "../../../../src/backends/records/clients/requests.ts"
+import * as Replicas from "../../../../src/backends/records/stores/nats/replicas.ts"
 import {
   answering,
   backendAt,

@@ -10,8 +10,8 @@ import { needsStore } from "../../../support/pages/pages.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { chosenStores, dynalite, pageOf, presentStores, secret } from "../../../support/servers/stores.ts"
-import { dynaliteTests } from "../../dynamodb/DynamoDb.serverTests.ts"
-import { natsTests } from "../../nats/Nats.serverTests.ts"
+import { dynaliteTests } from "../stores/dynamodb/DynamoDb.serverTests.ts"
+import { natsTests } from "../stores/nats/Nats.serverTests.ts"
 import type { Tests } from "./serverTests.ts"
 
 const storeSpecificTests: Readonly<Record<string, Tests>> = {

@@ -1,0 +1,90 @@
+/**
+ * Makes and closes the layer's own `MongoClient`, and watches any client's heartbeats.
+ */
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import type { MongoClient, MongoClientOptions } from "mongodb"
+import { withoutUndefined } from "../../../../internal/common/options/withoutUndefined.ts"
+import type { BackendReason } from "../../../../LockError.ts"
+import { mongodb } from "../../../support/drivers/mongodb.ts"
+import { misconfigured } from "../../../support/options/layerOptions.ts"
+import * as Requests from "../../clients/requests.ts"
+import * as StoreLayer from "../../clients/storeLayer.ts"
+import { refusedOption } from "./connectionString.ts"
+
+/** The options that this file needs. `layers/MongoDb.ts` documents and checks them. */
+export interface Settings {
+  readonly url?: StoreLayer.Secret | undefined
+  readonly options?: MongoClientOptions | undefined
+  readonly connections?: number | undefined
+}
+
+/** The forms of a connection string, as error messages describe them. */
+export const urlForm = "mongodb://user:password@host/database or mongodb+srv://…, with the password percent-encoded"
+
+/** Loads the driver and makes a client, which is closed with the scope. Sends nothing. */
+export const connect = Effect.fnUntraced(function*({ connections = 0, options: userOptions, ...secret }: Settings) {
+  const url = StoreLayer.reveal(secret.url)
+  const { MongoClient } = yield* mongodb
+  const maxPoolSize = Math.max(connections, driverPoolSize)
+  const defaults = {
+    // A hanging handshake blocks the pool until this timeout. With the driver's default, leases could expire meanwhile.
+    connectTimeoutMS: 5000,
+    maxPoolSize,
+    // By default the driver opens only two connections at a time, so a burst of requests would have to wait.
+    maxConnecting: maxPoolSize
+  }
+  const unset = Object.entries(defaults).filter(([name]) => !new RegExp(`[?&]${name}=`, "i").test(url))
+  const options = { ...Object.fromEntries(unset), ...withoutUndefined(userOptions) }
+  // Never report the driver's error, which may quote a password. Find the bad option by making clients for shortened
+  // URLs instead. That is harmless, because a client connects only when it is used.
+  const construct = (url: string) => Result.try(() => new MongoClient(url, options))
+  const refuse = () => {
+    const option = refusedOption(url, (url) => Result.isSuccess(construct(url)))
+    return misconfigured(
+      option === undefined
+        ? `the driver refuses ${userOptions === undefined ? "url" : "url or options"}; allowed: ${urlForm}`
+        : `the driver refuses the URL's option ${option}, or its value; allowed: those of a MongoDB connection string`
+    )
+  }
+  return yield* Effect.acquireRelease(
+    Effect.catch(Effect.suspend(() => Effect.fromResult(construct(url))), refuse),
+    close
+  )
+})
+
+/**
+ * Returns a function that connects the client, or joins the attempt in progress. Before driver 5.2, overlapping calls of
+ * `connect` leak connections, which keep the process alive.
+ */
+export const sharedConnect = (client: MongoClient): () => Promise<unknown> => {
+  let pending: Promise<unknown> | undefined
+  return () => pending ??= client.connect().finally(() => pending = undefined)
+}
+
+/**
+ * Returns a function that tells why the server is unreachable. A request that finds no server just times out; only the
+ * driver's heartbeats report the cause.
+ */
+export const watchHeartbeats = Effect.fnUntraced(function*(client: MongoClient) {
+  let outage = Requests.noAnswer
+  const onHeartbeat = (event: object) =>
+    outage = "failure" in event ? Requests.unreachable(event.failure) : Requests.noAnswer
+  for (const event of ["serverHeartbeatFailed", "serverHeartbeatSucceeded"] as const) {
+    yield* Effect.acquireRelease(
+      Effect.sync(() => client.on(event, onHeartbeat)),
+      () => Effect.sync(() => client.off(event, onHeartbeat))
+    )
+  }
+  return (): BackendReason => outage
+})
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const driverPoolSize = 100
+
+// Waits only a second, because closing sends a request, which the server may never answer.
+const close = (client: MongoClient): Effect.Effect<void> =>
+  Effect.ignore(Effect.timeout(Effect.tryPromise(() => client.close()), "1 second"))
