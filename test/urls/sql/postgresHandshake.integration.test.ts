@@ -8,7 +8,7 @@ import * as net from "node:net"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import * as tls from "node:tls"
-import { loginReader } from "../../../src/urls/tls/postgresHandshake.ts"
+import { loginReader } from "../../../src/backends/sql/tls/postgresHandshake.ts"
 import { type Certificate, certificate } from "../../support/servers/certificate.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 

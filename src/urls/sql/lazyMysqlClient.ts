@@ -9,7 +9,7 @@ import * as Layer from "effect/Layer"
 import * as Reactivity from "effect/reactivity/Reactivity"
 import * as SqlClient from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
-import { detachedBuild } from "../backends/sql/pool/detachedBuild.ts"
+import { detachedBuild } from "../../backends/sql/pool/detachedBuild.ts"
 
 /**
  * Provides a client that builds the `pool` layer only when the first SQL statement runs. Concurrent statements wait for

@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Result } from "effect"
 import { parse } from "../../../src/urls/parsing/parse.ts"
-import { mysqlEncryption } from "../../../src/urls/tls/sqlSslModes.ts"
+import { mysqlEncryption } from "../../../src/urls/sql/sslModes.ts"
 
 const unchecked = { rejectUnauthorized: false, verifyIdentity: false }
 const verifyCa = { rejectUnauthorized: true, verifyIdentity: false }
