@@ -11,8 +11,8 @@ import { root } from "../setup/dependencies.mjs"
 import { build, type Results, sum } from "../steps.ts"
 import { type Run, vitest } from "./vitest.ts"
 
-const ofStores = /^test\/backends\/(records\/clients|azure|dynamodb|mongodb|nats|s3)\//
-const ofStoresWithTls = /^test\/(backends\/(records\/clients|mongodb|nats)\/|urls\/tls\/certificates)/
+const ofStores = /^test\/backends\/records\/(clients|stores)\//
+const ofStoresWithTls = /^test\/(backends\/records\/(clients|stores\/(mongodb|nats))\/|urls\/tls\/certificates)/
 const ofSql = /^test\/backends\/sql\//
 
 /** The tests that use a driver. Another version of any other package runs all tests. */
