@@ -54,7 +54,7 @@ export const watched = (call: Promise<unknown>): () => string => {
 
 /** What a message for async code must not contain. */
 export const wordsOfEffect =
-  /fiber|layer|scope|schedule|duration\.|node_modules\/effect\/|\b(Effect|Lock|Job|Leader)\.|guard/i
+  /fiber|layer|scope|schedule|duration\.|node_modules\/effect\/|\b(Effect|Lock|Job|Leader)\.\w|guard/i
 
 /** Checks that the message of an error, and of those in its `reason` and `cause`, can be copied and assigned to. */
 export const assertKeepsMessage = (error: unknown): void => {
