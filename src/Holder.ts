@@ -111,7 +111,7 @@ export const escaped = (text: string): string =>
  *
  * @internal
  */
-export const closed = "closed:"
+export const cooldownPrefix = "closed:"
 
 /**
  * Returns `holder`, with `draining` set if `isDraining` says that its lease can't be renewed. Backends also store a
@@ -120,7 +120,7 @@ export const closed = "closed:"
  * @internal
  */
 export const drainingIf = (isDraining: boolean, holder: Holder): Holder =>
-  isDraining && !holder.ownerId.startsWith(closed) ? { ...holder, draining: true } : holder
+  isDraining && !holder.ownerId.startsWith(cooldownPrefix) ? { ...holder, draining: true } : holder
 
 /**
  * A holder as JSON. Unknown values are null, and the token is a string because it may exceed a safe integer.
@@ -148,7 +148,9 @@ export const toJson = (holder: Holder): Readonly<Record<string, unknown>> => ({
  */
 export const withReadableOutput = (holders: ReadonlyArray<Holder>): ReadonlyArray<Holder> =>
   holders.map((given) => {
-    const holder = given.rests === true || given.ownerId.startsWith(closed) ? { ...given, rests: true } : { ...given }
+    const holder = given.rests === true || given.ownerId.startsWith(cooldownPrefix)
+      ? { ...given, rests: true }
+      : { ...given }
     const { fencingToken, metadata, ownerId, remaining, since } = holder
     const inspect = () => ({
       ownerId,

@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Fiber, Option } from "effect"
 import { Job, LockBackendError, Throttled } from "effect-lock"
 import { TestClock } from "effect/testing"
-import { marked } from "../../src/internal/common/errors/reasonTraits.ts"
+import { withTrait } from "../../src/internal/common/errors/reasonTraits.ts"
 import type { Service } from "../support/stubBackend.ts"
 import { instances, type Options } from "./instances.ts"
 import { network } from "./network.ts"
@@ -15,7 +15,10 @@ const guard = (from: number, to: number) => (real: Service): Partial<Service> =>
     Effect.flatMap(Clock.currentTimeMillis, (now) => {
       if (request.key !== "k" || now < from * 1000 || now >= to * 1000) return real.tryAcquire(request)
       const retryAfter = Option.some(Duration.millis(to * 1000 - now))
-      const reason = marked(new Throttled({ detail: "has lost writes", retryAfter, outcome: "none" }), "restartGuard")
+      const reason = withTrait(
+        new Throttled({ detail: "has lost writes", retryAfter, outcome: "none" }),
+        "restartGuard"
+      )
       return Effect.fail(new LockBackendError({ backend: "test", operation: "acquire", reason }))
     })
 })

@@ -4,7 +4,7 @@ import { Cause, Clock, Duration, Effect, Exit, Fiber, Metric, Option, Schedule, 
 import { Lock, type LockBackend, LockBackendError, type LockOptions, Throttled } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { marked } from "../../src/internal/common/errors/reasonTraits.ts"
+import { withTrait } from "../../src/internal/common/errors/reasonTraits.ts"
 import { collide } from "../support/crossedKeys.ts"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
@@ -190,7 +190,7 @@ describe("a key whose server fails", () => {
       const guarded = new LockBackendError({
         backend: "test",
         operation: "acquire",
-        reason: marked(reason, "restartGuard")
+        reason: withTrait(reason, "restartGuard")
       })
       const { count, provide } = yield* backend((real) => ({
         tryAcquire: (request) =>

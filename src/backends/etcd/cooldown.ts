@@ -20,8 +20,8 @@ import * as Requests from "./requests.ts"
 export const startCooldown = (
   { gateway, names }: { readonly gateway: Gateway; readonly names: KeyPrefixes },
   limits: Limits,
-  { closedFor, key, ownerId, revision }: {
-    readonly closedFor: Duration.Duration
+  { duration, key, ownerId, revision }: {
+    readonly duration: Duration.Duration
     readonly key: string
     readonly ownerId: string
     readonly revision: string
@@ -39,7 +39,7 @@ export const startCooldown = (
       since: Option.match(since, { onNone: () => 0, onSome: DateTime.toEpochMillis }),
       metadata
     })
-    const seconds = Math.ceil(Duration.toSeconds(closedFor))
+    const seconds = Math.ceil(Duration.toSeconds(duration))
     // Use a different etcd lease for each duration. A retried release asks only for the rest of the cooldown. If it
     // reused the first try's lease, the full cooldown would start again.
     const to = leaseId(names, key, ownerId, `closed for ${seconds}`)

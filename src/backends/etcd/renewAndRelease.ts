@@ -44,7 +44,7 @@ export const release = (
       const unanswered = request.unanswered || etcd.unansweredOwners.has(ownerId)
       const isLeaseKnown = Option.isSome(handle) && !unanswered && etcd.leaseIds.has(ownerId)
       const hasCooldown = closedFor !== undefined && Option.isSome(handle) &&
-        (yield* startCooldown(etcd, limits, { closedFor, key, ownerId, revision: handle.value }))
+        (yield* startCooldown(etcd, limits, { duration: closedFor, key, ownerId, revision: handle.value }))
       const isFreed = isLeaseKnown && (yield* Requests.revoke(etcd.gateway, limits, ownLease))
       const mayBeFreed = isLeaseKnown && limits.unanswered
       const reply = isFreed ? "Released" : yield* retire(etcd, limits, { key, ownerId, ownLease, unanswered })

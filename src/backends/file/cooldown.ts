@@ -17,18 +17,18 @@ import type { Handle } from "./fileNames.ts"
 import * as OwnerQueue from "./ownerQueue.ts"
 
 /**
- * Replaces the holder's lease with a cooldown of `closedFor`, if the holder still has the lock. Returns whether that
+ * Replaces the holder's lease with a cooldown of `duration`, if the holder still has the lock. Returns whether that
  * cooldown is in place. A retried release finds the cooldown and does not extend it.
  */
 export const startCooldown = (
   store: FileStore,
   { budget, key, ownerId }: ReleaseRequest,
   { generation }: Handle,
-  closedFor: Duration.Duration,
+  duration: Duration.Duration,
   owner: OwnerQueue.OwnerState
 ): Effect.Effect<boolean, FileFailure> => {
   const cooldownId = closedBy(ownerId)
-  const ttl = Duration.millis(Duration.toMillis(closedFor) + store.granularity)
+  const ttl = Duration.millis(Duration.toMillis(duration) + store.granularity)
   // The cooldown takes the lock under its own owner id. The holder's id is being released, so any lock taken under that
   // id would be freed at once.
   return OwnerQueue.run(store.queue, cooldownId, (cooldownOwner) =>

@@ -16,7 +16,7 @@
 import * as DateTime from "effect/DateTime"
 import * as Duration from "effect/Duration"
 import * as Option from "effect/Option"
-import { closed, drainingIf, type Holder } from "../../Holder.ts"
+import { cooldownPrefix, drainingIf, type Holder } from "../../Holder.ts"
 import type * as Lease from "../../Lease.ts"
 import { isLongExpired } from "../support/expiry/longExpired.ts"
 import * as Observations from "../support/expiry/observations.ts"
@@ -91,7 +91,7 @@ export const holderOf = (object: LockObject, remainingMillis: number | undefined
   drainingIf(object.record.state === "draining", {
     ownerId: object.record.ownerId,
     // The object was created when the lock was acquired or its cooldown began. Draining loses that time.
-    since: object.record.state === "held" || object.record.ownerId.startsWith(closed)
+    since: object.record.state === "held" || object.record.ownerId.startsWith(cooldownPrefix)
       ? DateTime.make(object.created)
       : Option.none(),
     remaining: remainingMillis === undefined

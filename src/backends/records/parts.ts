@@ -222,8 +222,8 @@ const refusalOf = ({ remainingOfPart, record }: RecordView, ownerId: string, par
 // Replaces metadata that does not fit in the record with a placeholder, so that the caller can still acquire the lock.
 const metadataThatFits = (
   others: ReadonlyArray<Record.Entry>,
-  metadata: Record.Claim["metadata"]
-): Record.Claim["metadata"] =>
+  metadata: Record.GrantTerms["metadata"]
+): Record.GrantTerms["metadata"] =>
   utf8.encode(JSON.stringify([metadata, ...others.map((each) => each.metadata)])).length <= maxMetadata
     ? metadata
     : { omitted: "no room for metadata" }

@@ -73,7 +73,7 @@ export interface Entry
 }
 
 /** The fields of an acquire request that are stored with its grant. */
-export interface Claim {
+export interface GrantTerms {
   readonly ownerId: string
   readonly ttl: Duration.Duration
   readonly metadata: Readonly<Record<string, string>>
@@ -109,7 +109,7 @@ export const numberAfter = (last: LockRecord, now: number): bigint => {
 }
 
 /** The record after granting the whole lock to a caller. */
-export const granted = (last: LockRecord, { metadata, ownerId, ttl }: Claim, now: number): LockRecord => {
+export const granted = (last: LockRecord, { metadata, ownerId, ttl }: GrantTerms, now: number): LockRecord => {
   const number = numberAfter(last, now)
   return { ...withNewMark(last), state: "held", number, ownerId, ttl: wholeMillis(ttl), since: now, metadata }
 }
@@ -131,13 +131,13 @@ export const freed = (record: LockRecord, now: number): LockRecord => ({
   metadata: {}
 })
 
-/** The record after a release with a cooldown of `closedFor`. */
-export const withCooldown = (record: LockRecord, closedFor: Duration.Duration): LockRecord => ({
+/** The record after a release with a cooldown of `duration`. */
+export const withCooldown = (record: LockRecord, duration: Duration.Duration): LockRecord => ({
   ...withNewMark(record),
   ...successorIn(record),
   state: "draining",
   ownerId: closedBy(record.ownerId),
-  ttl: wholeMillis(closedFor)
+  ttl: wholeMillis(duration)
 })
 
 /** Lists `ownerId` as dead, so that it can no longer take the lock. */
@@ -181,7 +181,7 @@ export const rivalOf = ({ firstGrant }: Pick<Entry, "firstGrant">): Rival => ({
 /** Creates a record's entry for one caller's permits, read lock or reservation. */
 export const entry = (
   state: Entry["state"],
-  { metadata, ownerId, ttl }: Claim,
+  { metadata, ownerId, ttl }: GrantTerms,
   { limit, permits }: Part,
   number: bigint,
   since: number

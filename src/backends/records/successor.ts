@@ -11,7 +11,7 @@
 import * as Duration from "effect/Duration"
 import * as Schema from "effect/Schema"
 import * as Struct from "effect/Struct"
-import { closed } from "../../Holder.ts"
+import { cooldownPrefix } from "../../Holder.ts"
 import { isPart, type Part } from "../../internal/common/contract/parts.ts"
 import { reservedFor, type Waiter } from "../support/fairness/reservationRule.ts"
 import * as Record from "./record.ts"
@@ -83,7 +83,7 @@ export const recordAfterRelease = (record: Record.LockRecord, now: number): Reco
  * is none or it has expired. `since` is how many milliseconds ago the cooldown ended.
  */
 export const afterCooldown = (record: Record.LockRecord, since: number, now: number): Record.Entry | undefined => {
-  const successor = record.ownerId.startsWith(closed) && since < reservedFor ? of(record) : undefined
+  const successor = record.ownerId.startsWith(cooldownPrefix) && since < reservedFor ? of(record) : undefined
   return successor && reservation(successor, now, reservedFor - since)
 }
 

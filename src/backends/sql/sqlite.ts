@@ -29,15 +29,15 @@ export const make = (send: Send, namespace: string, table: string): Store<Snapsh
   const tryUpdate = (name: keyof typeof statements, values: Values): Effect.Effect<boolean, Failure> =>
     Effect.map(run(name, values), (rows) => rows.length > 0)
   return {
-    read: (key, marker) => Effect.flatMap(run("read", { key, marker }), ([row]) => snapshotOf(row)),
-    take: (claim) =>
-      Effect.map(run("take", { ...claim }), ([row]) => row === undefined ? undefined : BigInt(textOf(row["token"]))),
-    retake: (claim) => tryUpdate("retake", { ...claim }),
+    read: (key, tombstone) => Effect.flatMap(run("read", { key, tombstone }), ([row]) => snapshotOf(row)),
+    take: (terms) =>
+      Effect.map(run("take", { ...terms }), ([row]) => row === undefined ? undefined : BigInt(textOf(row["token"]))),
+    retake: (terms) => tryUpdate("retake", { ...terms }),
     renew: (key, owner, token, ttl) => tryUpdate("renew", { key, owner, token, ttl }),
     release: (key, owner, token) => tryUpdate("release", { key, owner, token: token ?? "" }),
     startCooldown: (key, owner, token, cooldownOwner, millis) =>
       tryUpdate("startCooldown", { key, owner, token, cooldownOwner, millis }),
-    addTombstone: (key, marker) => run("addTombstone", { key, marker }),
+    addTombstone: (key, tombstone) => run("addTombstone", { key, tombstone }),
     drain: (key, owner) => tryUpdate("drain", { key, owner }),
     free: (key, owner) => tryUpdate("free", { key, owner }),
     page: (prefix, after) =>
@@ -65,20 +65,20 @@ const isRotationDue = `l.dead_since < ${now} - ${tombstoneRotationMillis}`
 export const holderColumns = `owner_id AS owner, CAST(token AS TEXT) AS token, draining, metadata,
   expires_at - ${now} AS remaining, acquired_at AS since`
 
-// `:marker` is the owner id as it appears in the tombstone lists.
+// `:tombstone` is the owner id as it appears in the tombstone lists.
 const statements = {
   // The subquery `o` supplies NULL for the column `kept` if an older table lacks it.
-  read: `SELECT ${holderColumns}, instr(dead || dead_before, :marker) > 0 AS is_dead,
+  read: `SELECT ${holderColumns}, instr(dead || dead_before, :tombstone) > 0 AS is_dead,
   CAST(${now} * 1000 AS TEXT) AS now, (SELECT kept FROM {table} WHERE ${matchesKey}) AS kept
 FROM (SELECT NULL AS kept) o, {table} WHERE ${matchesKey}`,
   take: `INSERT INTO {table} AS l (namespace, name, token, owner_id, expires_at, acquired_at, metadata)
 VALUES (:namespace, :key, ${now} * 1000, :owner, ${now} + #ttl, ${now}, :metadata)
 ON CONFLICT (namespace, name) DO UPDATE SET token = max(l.token + ${tokensPerGrant}, excluded.token), owner_id = excluded.owner_id,
   expires_at = excluded.expires_at, acquired_at = excluded.acquired_at, draining = 0, metadata = excluded.metadata
-WHERE (l.owner_id IS NULL OR l.expires_at <= ${now}) AND instr(l.dead || l.dead_before, :marker) = 0
+WHERE (l.owner_id IS NULL OR l.expires_at <= ${now}) AND instr(l.dead || l.dead_before, :tombstone) = 0
 RETURNING CAST(token AS TEXT) AS token`,
   retake: `UPDATE {table} SET expires_at = max(expires_at, ${now} + #ttl), metadata = :metadata
-WHERE ${matchesKey} AND owner_id = :owner AND draining = 0 AND expires_at > ${now} AND instr(dead || dead_before, :marker) = 0 RETURNING 1`,
+WHERE ${matchesKey} AND owner_id = :owner AND draining = 0 AND expires_at > ${now} AND instr(dead || dead_before, :tombstone) = 0 RETURNING 1`,
   renew: `UPDATE {table} SET expires_at = max(expires_at, ${now} + #ttl)
 WHERE ${matchesKey} AND owner_id = :owner AND token = #token AND draining = 0 AND expires_at > ${now} RETURNING 1`,
   // The token is empty if the attempt got no answer.
@@ -90,9 +90,9 @@ WHERE ${matchesKey} AND owner_id = :owner AND (:token = '' OR token = #token) RE
   owner_id = :cooldownOwner, draining = 1
 WHERE ${matchesKey} AND owner_id IN (:owner, :cooldownOwner) AND token = #token AND expires_at > ${now} RETURNING 1`,
   addTombstone: `INSERT INTO {table} AS l (namespace, name, token, owner_id, expires_at, acquired_at, dead, dead_since)
-VALUES (:namespace, :key, 0, NULL, ${now}, ${now}, :marker, ${now})
+VALUES (:namespace, :key, 0, NULL, ${now}, ${now}, :tombstone, ${now})
 ON CONFLICT (namespace, name) DO UPDATE SET
-  dead = substr(CASE WHEN ${isRotationDue} THEN '' ELSE l.dead END || :marker, -${maxTombstoneBytes}),
+  dead = substr(CASE WHEN ${isRotationDue} THEN '' ELSE l.dead END || :tombstone, -${maxTombstoneBytes}),
   dead_before = CASE WHEN ${isRotationDue} THEN l.dead ELSE l.dead_before END,
   dead_since = CASE WHEN ${isRotationDue} THEN ${now} ELSE l.dead_since END`,
   drain:

@@ -157,7 +157,7 @@ export const showOverlap = ([earlier, later]: Overlap): string =>
   + `trusted it for ${millis(endOf(earlier) - later.grantedAt)} more`
 
 /** A worker's report, made at the time `at`, that it considers its lease valid until `deadline`. */
-interface Claim {
+interface TrustReport {
   readonly worker: string
   readonly at: number
   readonly deadline: number
@@ -169,7 +169,7 @@ interface Claim {
  */
 const trustEnds = ({ dataLosses, kills, clockChanges }: Faults) => {
   const changesOf = Map.groupBy(clockChanges, ({ worker }) => worker)
-  return ({ at, deadline, worker }: Claim, hold: Hold | undefined): number =>
+  return ({ at, deadline, worker }: TrustReport, hold: Hold | undefined): number =>
     Math.min(
       deadline,
       kills.get(worker) ?? Infinity,

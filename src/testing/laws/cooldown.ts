@@ -17,9 +17,9 @@ export const cooldown: ReadonlyArray<Law> = [
     function*(probe) {
       const key = yield* probe.freshKey
       const grant = yield* probe.grant(probe.first, key)
-      const closed = yield* releaseWithCooldown(probe, grant, probe.ttl)
-      yield* probe.expectRefusedDuring(probe.second, key, closed, "it is in a cooldown")
-      yield* probe.expectRefusedDuring(probe.first, key, closed, "it is in a cooldown for its last holder too")
+      const cooldownOwner = yield* releaseWithCooldown(probe, grant, probe.ttl)
+      yield* probe.expectRefusedDuring(probe.second, key, cooldownOwner, "it is in a cooldown")
+      yield* probe.expectRefusedDuring(probe.first, key, cooldownOwner, "it is in a cooldown for its last holder too")
       yield* probe.pass(probe.ttl)
       yield* probe.grantWithinSlack(probe.second, key, {}, "its cooldown is over")
     },
@@ -32,11 +32,11 @@ export const cooldown: ReadonlyArray<Law> = [
     function*(probe) {
       const key = yield* probe.freshKey
       const grant = yield* probe.grant(probe.first, key)
-      const closed = yield* releaseWithCooldown(probe, grant, probe.ttl)
+      const cooldownOwner = yield* releaseWithCooldown(probe, grant, probe.ttl)
       yield* probe.expectLost(probe.first, grant, ["Gone", "Taken"], "it was released")
       yield* probe.expectNotHeld(probe.second, key, grant.ownerId, Option.some(grant.handle), "it was released")
       yield* probe.expectNotHeld(probe.first, key, grant.ownerId, Option.none(), "it was released")
-      yield* probe.expectRefusedDuring(probe.second, key, closed, "it is in a cooldown")
+      yield* probe.expectRefusedDuring(probe.second, key, cooldownOwner, "it is in a cooldown")
       yield* probe.pass(probe.ttl)
       yield* probe.grantWithinSlack(probe.second, key, {}, "its cooldown is over")
     },
@@ -55,13 +55,13 @@ export const cooldown: ReadonlyArray<Law> = [
       // a restart would delay the cooldown's end too little for this law to notice.
       const half = Duration.times(probe.ttl, 0.5)
       const late = Duration.sum(half, probe.environment.expirySlack)
-      const closed = yield* releaseWithCooldown(probe, grant, Duration.sum(late, half))
-      yield* probe.expectRefusedDuring(probe.first, key, closed, "it is in a cooldown for a late attempt too", {
+      const cooldownOwner = yield* releaseWithCooldown(probe, grant, Duration.sum(late, half))
+      yield* probe.expectRefusedDuring(probe.first, key, cooldownOwner, "it is in a cooldown for a late attempt too", {
         ownerId
       })
       yield* probe.pass(late)
       yield* probe.expectNotHeld(probe.first, key, ownerId, Option.none(), "it was released")
-      yield* probe.expectRefusedDuring(probe.second, key, closed, "it is in a cooldown")
+      yield* probe.expectRefusedDuring(probe.second, key, cooldownOwner, "it is in a cooldown")
       yield* probe.pass(half)
       yield* probe.grantWithinSlack(probe.second, key, {}, "its cooldown is over")
     },
@@ -92,9 +92,9 @@ export const cooldown: ReadonlyArray<Law> = [
     function*(probe) {
       const key = yield* probe.freshKey
       const grant = yield* probe.grant(probe.first, key, { ttl: probe.ttl })
-      const closed = yield* probe.inTime(grant, releaseWithCooldown(probe, grant, Duration.times(probe.ttl, 2)))
+      const cooldownOwner = yield* probe.inTime(grant, releaseWithCooldown(probe, grant, Duration.times(probe.ttl, 2)))
       yield* probe.pass(Duration.times(probe.ttl, 1.25))
-      yield* probe.expectRefusedDuring(probe.second, key, closed, "it is in a cooldown")
+      yield* probe.expectRefusedDuring(probe.second, key, cooldownOwner, "it is in a cooldown")
       yield* probe.pass(Duration.times(probe.ttl, 0.75))
       yield* probe.grantWithinSlack(probe.second, key, {}, "its cooldown is over")
     },

@@ -41,14 +41,14 @@ export const limits: ReadonlyArray<Law> = [
       const last = yield* probe.grantWithinSlack(second, key, waiter, "only other owner ids were released")
       yield* probe.expectHeldBy(first, key, next, "it has waited")
       const { closes = false } = first.capabilities
-      const closed = closes ? closedBy(next) : next
+      const cooldownOwner = closes ? closedBy(next) : next
       if (closes) {
         yield* releaseWithCooldown(probe, last, probe.longTtl, second)
-        yield* probe.expectHeldBy(first, key, closed, "it is in a cooldown")
+        yield* probe.expectHeldBy(first, key, cooldownOwner, "it is in a cooldown")
       }
       if (first.break === undefined) return
       if (closes) yield* expectBreakNow(probe, key, closedBy(ownerId), "NotHeld", why)
-      yield* expectBreakNow(probe, key, closed, "Broken", "the owner id was seen")
+      yield* expectBreakNow(probe, key, cooldownOwner, "Broken", "the owner id was seen")
     }
   ),
 
@@ -103,7 +103,7 @@ const removeCooldown = (probe: Probe, key: string, ownerId: string): Effect.Effe
     yield* Effect.exit(probe.release(probe.first, key, ownerId, Option.none()))
     const holders = yield* Effect.orElseSucceed(probe.inspect(probe.first, key), () => [])
     // A faulty backend may have truncated our owner id, so also call `break` with each id that `inspect` reports.
-    for (const closed of new Set([closedBy(ownerId), ...holders.map((holder) => holder.ownerId)])) {
-      yield* Effect.exit(probe.first.break!({ key, ownerId: closed, now: true, budget }))
+    for (const seenOwner of new Set([closedBy(ownerId), ...holders.map((holder) => holder.ownerId)])) {
+      yield* Effect.exit(probe.first.break!({ key, ownerId: seenOwner, now: true, budget }))
     }
   })

@@ -77,7 +77,7 @@ describe("a refused caller", () => {
         assert.strictEqual(_tag, "Held")
         assert.isAbove(tries, 1)
         assert.isBelow(endedAt, Duration.toMillis(budget))
-        assert.strictEqual(quorum.claims.size, 0)
+        assert.strictEqual(quorum.candidacies.size, 0)
       })
   )
 

@@ -288,12 +288,12 @@ const grant = Effect.fnUntraced(function*(
       textAfterExpiry(part, snapshot.now, metadata, length)
     ]
     length += head.length + tail.length
-    return { head, tail, marker: Row.markerOf(ownerId), ttl: Row.millisOf(ttl) }
+    return { head, tail, tombstone: Row.tombstoneOf(ownerId), ttl: Row.millisOf(ttl) }
   })
   const { reservation } = snapshot
   const values = {
     owner,
-    marker: Row.markerOf(ownerId),
+    tombstone: Row.tombstoneOf(ownerId),
     ttl: Math.max(...entries.map(({ ttl }) => ttl)),
     own: reservationPrefix(reservation?.owner === owner ? reservation : { owner, firstGrant: undefined }),
     token: tokenAt(members.length - 1),

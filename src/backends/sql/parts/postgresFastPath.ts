@@ -11,7 +11,7 @@ import type { Acquired, AcquireRequest } from "../../../LockBackend.ts"
 import { tallyOf } from "../../support/fairness/reservationRule.ts"
 import { type Members, replies } from "../batches.ts"
 import type { Failure } from "../errors.ts"
-import { acquired, malformedRow, markerOf, millisOf, ownerOf, textOf } from "../table/row.ts"
+import { acquired, malformedRow, millisOf, ownerOf, textOf, tombstoneOf } from "../table/row.ts"
 import {
   listPattern,
   maxLengthWithMetadata,
@@ -41,7 +41,7 @@ export const grantOrRead = <M extends FastAttempt>(
   const entries = members.map(({ metadata, ownerId, part, ttl }) => ({
     head: textBeforeExpiry(ownerOf(ownerId), placeholder),
     tail: textAfterExpiry(part, placeholder, metadata, 0),
-    marker: markerOf(ownerId),
+    tombstone: tombstoneOf(ownerId),
     ttl: millisOf(ttl)
   }))
   const { minLimit, permits } = tallyOf(members.map(({ part }) => part))
@@ -56,7 +56,7 @@ export const grantOrRead = <M extends FastAttempt>(
     minLimit,
     room,
     list: listPattern,
-    markers: entries.map(({ marker }) => marker).join(""),
+    tombstones: entries.map(({ tombstone }) => tombstone).join(""),
     ttl: Math.max(...entries.map(({ ttl }) => ttl))
   }
   return Effect.flatMap(

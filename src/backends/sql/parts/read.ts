@@ -16,7 +16,7 @@ import type { Failure } from "../errors.ts"
 import { checkSession } from "../mysql.ts"
 import type { Row } from "../pool/client.ts"
 import { ownerIn } from "../postgres/queueEntries.ts"
-import { held, heldBy, holderOf, isLive, malformedRow, markerOf, parseRow, textOf } from "../table/row.ts"
+import { held, heldBy, holderOf, isLive, malformedRow, parseRow, textOf, tombstoneOf } from "../table/row.ts"
 import { entriesOf, type Entry, maxHolders } from "./columnFormat.ts"
 import { type ReservationView, reservationViewOf } from "./reservationView.ts"
 import { maxSweptEntries, type RunStatement } from "./statements.ts"
@@ -47,7 +47,7 @@ export const readParts = (
       queuedOwner === undefined ? "read" : "readAndExtendQueueEntry",
       key,
       { owner: queuedOwner ?? "" },
-      ownerIds.map((ownerId) => ({ marker: markerOf(ownerId) }))
+      ownerIds.map((ownerId) => ({ tombstone: tombstoneOf(ownerId) }))
     ),
     ([row = {}]) => snapshotOf(row, ownerIds)
   )

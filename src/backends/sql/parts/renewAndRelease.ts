@@ -11,7 +11,7 @@ import type { Lost, ReleaseRequest, Renewed, RenewRequest } from "../../../LockB
 import { type Members, replies, type Send } from "../batches.ts"
 import type { Failure } from "../errors.ts"
 import type { PlainOperations } from "../operations.ts"
-import { isLive, markerOf, millisOf, ownerOf, tokenOf } from "../table/row.ts"
+import { isLive, millisOf, ownerOf, tokenOf, tombstoneOf } from "../table/row.ts"
 import { entryPrefix, textBeforeExpiry } from "./columnFormat.ts"
 import { isHeldExclusively, liveEntries, readParts, type Snapshot } from "./read.ts"
 import type { RunStatement } from "./statements.ts"
@@ -57,9 +57,9 @@ export const makeReleaseSender = (
 ): Send<ReleaseRequest, "Released" | "NotHeld"> =>
   Effect.fnUntraced(function*(members) {
     const [{ key }] = members
-    const markers = members.filter(({ unanswered }) => unanswered).map(({ ownerId }) => markerOf(ownerId))
+    const tombstones = members.filter(({ unanswered }) => unanswered).map(({ ownerId }) => tombstoneOf(ownerId))
     // Commit the tombstones first, or a delayed attempt could take permits or a read lock just after the release.
-    if (markers.length > 0) yield* plain.addTombstones(key, markers.join(""))
+    if (tombstones.length > 0) yield* plain.addTombstones(key, tombstones.join(""))
     if (yield* drop(run, members, "all")) return replies(members, () => "Released" as const)
     if (members.length === 1) return replies(members, () => "NotHeld" as const)
     // Some entry is already gone. Read the row to learn which callers still hold the lock. Then remove every caller's

@@ -49,7 +49,7 @@ export interface LockRow {
 export const ownerOf = (ownerId: string): string => encode(ownerId)
 
 /** An owner id as it appears in the row's tombstone lists. */
-export const markerOf = (ownerId: string): string => `|${encode(ownerId)}|`
+export const tombstoneOf = (ownerId: string): string => `|${encode(ownerId)}|`
 
 /** A duration in whole milliseconds, rounded up and at least 1. */
 export const millisOf = (ttl: Duration.Duration): number => Math.max(1, Math.ceil(Duration.toMillis(ttl)))

@@ -10,11 +10,11 @@ import {
   Unauthorized,
   Unreachable
 } from "../../../LockError.ts"
-import { withMarksOf } from "./reasonTraits.ts"
+import { withTraitsOf } from "./reasonTraits.ts"
 
 /** A copy of `reason` with the given `outcome`. */
 export const withOutcome = (reason: BackendReason, outcome: "none" | "unknown"): BackendReason =>
-  withMarksOf([reason], copyOf(reason, outcome))
+  withTraitsOf([reason], copyOf(reason, outcome))
 
 const copyOf = (reason: BackendReason, outcome: "none" | "unknown"): BackendReason => {
   const { cause, detail } = reason

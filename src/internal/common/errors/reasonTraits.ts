@@ -1,11 +1,11 @@
 /**
- * Facts about a backend failure that its public fields don't carry. The code that translates a driver's error marks the
- * reason, so that no other code depends on the wording of a message.
+ * Facts about a backend failure that its public fields don't carry. The code that translates a driver's error adds a
+ * trait to the reason, so that no other code depends on the wording of a message.
  */
 import type { BackendReason } from "../../../LockError.ts"
 import { sharedByCopies } from "../copies/copies.ts"
 
-export type Mark =
+export type Trait =
   /** The request timed out behind many others of this process, so it is not logged as a server outage. */
   | "behindBurst"
   /** The server is up, but has lost writes. Waiting for the reason's `retryAfter` uses up no `outageBudget`. */
@@ -31,19 +31,19 @@ export type Mark =
   /** The server refused the client's certificate, or requires one. */
   | "clientCertificateRefused"
 
-/** Adds `mark` to `reason`, and returns that reason. */
-export const marked = <R extends BackendReason>(reason: R, mark: Mark): R => {
-  marks.set(reason, [...marksOf(reason), mark])
+/** Adds `trait` to `reason`, and returns that reason. */
+export const withTrait = <R extends BackendReason>(reason: R, trait: Trait): R => {
+  traits.set(reason, [...traitsOf(reason), trait])
   return reason
 }
 
-export const hasMark = (reason: BackendReason, mark: Mark): boolean => marksOf(reason).includes(mark)
+export const hasTrait = (reason: BackendReason, trait: Trait): boolean => traitsOf(reason).includes(trait)
 
-/** Gives a new reason the marks of the reasons that it copies or summarizes. */
-export const withMarksOf = <R extends BackendReason>(sources: ReadonlyArray<BackendReason>, reason: R): R =>
-  sources.flatMap(marksOf).reduce<R>(marked, reason)
+/** Gives a new reason the traits of the reasons that it copies or summarizes. */
+export const withTraitsOf = <R extends BackendReason>(sources: ReadonlyArray<BackendReason>, reason: R): R =>
+  sources.flatMap(traitsOf).reduce<R>(withTrait, reason)
 
-const marks = /* @__PURE__ */ sharedByCopies("reasonMarks", () => new WeakMap())
+const traits = /* @__PURE__ */ sharedByCopies("reasonMarks", () => new WeakMap())
 
-const marksOf = (reason: BackendReason): ReadonlyArray<Mark> =>
-  marks.get(reason) as ReadonlyArray<Mark> | undefined ?? []
+const traitsOf = (reason: BackendReason): ReadonlyArray<Trait> =>
+  traits.get(reason) as ReadonlyArray<Trait> | undefined ?? []

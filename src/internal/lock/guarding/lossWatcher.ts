@@ -70,10 +70,10 @@ export class LossWatcher implements SharedLossWatcher {
       unwatch?.()
       const isLost = lease.ended !== undefined
       const mayBeInUse = scope.state._tag !== "Closed" && !(isLost && scope === informedScope)
-      const successor = mayBeInUse ? this.runningOuter : undefined
-      if (mayBeInUse && isLost && successor === undefined) lease.warnOfUnguardedWork()
-      if (successor === undefined) lease.endWatch()
-      else successor.add(lease, scope)
+      const nextWatcher = mayBeInUse ? this.runningOuter : undefined
+      if (mayBeInUse && isLost && nextWatcher === undefined) lease.warnOfUnguardedWork()
+      if (nextWatcher === undefined) lease.endWatch()
+      else nextWatcher.add(lease, scope)
     }
     this.leases.clear()
     this.safePeriods.clear()

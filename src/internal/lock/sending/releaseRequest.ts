@@ -24,7 +24,7 @@ export interface ReleaseTarget {
 }
 
 /**
- * Builds a request that frees the lock, or starts a cooldown if `closedFor` is given. Times are milliseconds.
+ * Builds a request that frees the lock, or starts a cooldown if `cooldownMillis` is given. Times are milliseconds.
  *
  * The reply may be `Released` for a lease that had already ended.
  */
@@ -32,10 +32,10 @@ export const releaseRequest = (
   { key, ownerId, part, unanswered }: ReleaseTarget,
   handle: Option.Option<string>,
   timeout: number,
-  closedFor?: number
+  cooldownMillis?: number
 ): ReleaseRequest => {
   const budget = Duration.millis(timeout)
-  if (closedFor !== undefined) {
+  if (cooldownMillis !== undefined) {
     return {
       key,
       ownerId,
@@ -43,7 +43,7 @@ export const releaseRequest = (
       handle,
       unanswered: false,
       budget,
-      closedFor: Duration.millis(closedFor),
+      closedFor: Duration.millis(cooldownMillis),
       ignoresReply: true
     }
   }

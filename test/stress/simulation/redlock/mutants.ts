@@ -34,7 +34,7 @@ export const mutants: ReadonlyArray<QuorumMutant> = [
   },
   {
     name: "a late request of an abandoned attempt counts as a live one",
-    file: "backends/redlock/claim.ts",
+    file: "backends/redlock/candidacy.ts",
     find:
       "return this.unanswered.has(member)\n      || (this.inFlight.get(member) ?? []).some((sentOver) => !member.keepsOrder(sentOver))",
     replace: "return this.unanswered.has(member) && this.attempt < 0",

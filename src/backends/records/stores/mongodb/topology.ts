@@ -29,21 +29,22 @@ export const watch = (client: MongoClient): Effect.Effect<Topology> =>
     let setName: string | undefined = client.options.replicaSet
     let hasPrimary = false
     let stranded: BackendReason | undefined
-    // When a member first and last claimed to be primary while the driver had none. An accepted claim resets this.
-    let claims: { readonly first: number; readonly last: number } | undefined
+    // When a member first and last announced itself as primary while the driver had none. An accepted primary resets
+    // this.
+    let announcements: { readonly first: number; readonly last: number } | undefined
 
     client.on("serverHeartbeatSucceeded", ({ reply }) => {
       if (hasPrimary || !reply["isWritablePrimary"] || reply["setName"] === undefined) return
       const now = monotonicOf(clock)
-      claims = { first: claims?.first ?? now, last: now }
+      announcements = { first: announcements?.first ?? now, last: now }
     })
     // After a failed `connect`, the driver starts over at the URL's address, and remembers no election. If the set
-    // announces an unreachable address, each start hears one claim, and those must not add up to a rejected primary.
-    client.on("topologyOpening", () => claims = undefined)
+    // announces an unreachable address, each start hears it once, and those must not add up to a rejected primary.
+    client.on("topologyOpening", () => announcements = undefined)
     client.on("topologyDescriptionChanged", ({ newDescription: description }) => {
       const servers = [...description.servers.values()]
       hasPrimary = servers.some(({ isWritable }) => isWritable)
-      if (hasPrimary) claims = undefined
+      if (hasPrimary) announcements = undefined
       // With a direct connection, the user has chosen the server. Routers have no set name, without which a new client
       // could not refuse a standalone server.
       if (client.options.directConnection || description.type === "Sharded") return
@@ -53,7 +54,8 @@ export const watch = (client: MongoClient): Effect.Effect<Topology> =>
       else stranded = onlyServer?.type === "RSSecondary" ? onlySecondary : undefined
     })
 
-    const rejectsPrimary = () => claims !== undefined && claims.last - claims.first >= deposedPrimaryTime
+    const rejectsPrimary = () =>
+      announcements !== undefined && announcements.last - announcements.first >= deposedPrimaryTime
     return Effect.succeed({
       setName: () => setName,
       whyGivenUp: () => stranded ?? (rejectsPrimary() ? stalePrimary : undefined)

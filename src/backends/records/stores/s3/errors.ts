@@ -1,7 +1,7 @@
 /**
  * The errors that only S3 has. `records/clients/aws/client.ts` translates those that all AWS services share.
  */
-import { hasMark } from "../../../../internal/common/errors/reasonTraits.ts"
+import { hasTrait } from "../../../../internal/common/errors/reasonTraits.ts"
 import { type BackendReason, Unauthorized } from "../../../../LockError.ts"
 import { versionsOf } from "../../../support/drivers/versions.ts"
 import { inAllProcesses } from "../../../support/errors/placeAdvice.ts"
@@ -19,7 +19,7 @@ export const asConflict = (failure: Requests.Failure) =>
 
 /** Adds advice to `AccessDenied`, which S3 returns both for a missing permission and if a policy demands encryption. */
 export const addEncryptionAdvice = (reason: BackendReason): BackendReason =>
-  hasMark(reason, "accessDenied")
+  hasTrait(reason, "accessDenied")
     ? new Unauthorized({
       detail: `${reason.detail}. If the bucket's policy demands encryption, set serverSideEncryption `
         + "(in a URL: ?serverSideEncryption=AES256)"

@@ -50,7 +50,7 @@ const service = Effect.gen(function*() {
   return { state, made: backendAt(dynalite.url(port)) }
 })
 
-const claim = (ownerId: string) => ({
+const requestOf = (ownerId: string) => ({
   key: "k",
   ownerId,
   ttl: Duration.seconds(30),
@@ -96,13 +96,13 @@ describe("DynamoDB after a machine was paused with its clocks", () => {
         Effect.gen(function*() {
           const { made, state } = yield* service
           const [a, b] = [yield* made, yield* made]
-          const first = yield* a.tryAcquire(claim("first"))
+          const first = yield* a.tryAcquire(requestOf("first"))
           assert.strictEqual(first._tag, "Acquired")
-          const lease = { ...claim("first"), handle: first._tag === "Acquired" ? first.handle : "" }
+          const lease = { ...requestOf("first"), handle: first._tag === "Acquired" ? first.handle : "" }
           // The next grant then needs no read.
           if (verb === "grant") yield* a.release({ ...lease, handle: Option.some(lease.handle), unanswered: false })
           const write = Effect.exit(
-            verb === "grant" ? Effect.asVoid(a.tryAcquire(claim("a"))) : Effect.asVoid(a.renew(lease))
+            verb === "grant" ? Effect.asVoid(a.tryAcquire(requestOf("a"))) : Effect.asVoid(a.renew(lease))
           )
 
           state.now += hour
@@ -116,7 +116,7 @@ describe("DynamoDB after a machine was paused with its clocks", () => {
 
           yield* TestClock.adjust(Duration.sum(budget, Duration.seconds(1)))
           assert.isTrue(Exit.isSuccess(yield* write))
-          assert.strictEqual((yield* b.tryAcquire(claim("b")))._tag, "Held")
+          assert.strictEqual((yield* b.tryAcquire(requestOf("b")))._tag, "Held")
         }))
     }
   }
@@ -125,14 +125,14 @@ describe("DynamoDB after a machine was paused with its clocks", () => {
     Effect.gen(function*() {
       const { made, state } = yield* service
       state.faults = [cut]
-      assert.strictEqual((yield* (yield* made).tryAcquire(claim("a")))._tag, "Acquired")
+      assert.strictEqual((yield* (yield* made).tryAcquire(requestOf("a")))._tag, "Acquired")
     }))
 
   it.effect("the layer does not estimate the time from an answer that a later one has overtaken", () =>
     Effect.gen(function*() {
       const { made, state } = yield* service
       const a = yield* made
-      const first = yield* a.tryAcquire(claim("a"))
+      const first = yield* a.tryAcquire(requestOf("a"))
       const late = yield* Deferred.make<() => void>()
       state.beforeRead = (answer) => Deferred.doneUnsafe(late, Effect.succeed(answer)) || answer()
       const slow = yield* Effect.forkChild(a.inspect({ key: "k", budget }))
@@ -141,7 +141,7 @@ describe("DynamoDB after a machine was paused with its clocks", () => {
       yield* a.inspect({ key: "k", budget })
       answer()
       yield* Fiber.join(slow)
-      yield* a.renew({ ...claim("a"), handle: first._tag === "Acquired" ? first.handle : "" })
+      yield* a.renew({ ...requestOf("a"), handle: first._tag === "Acquired" ? first.handle : "" })
       assert.deepStrictEqual(state.notes.map((note) => Math.floor((note - 1000) / hour)), [0, 1])
     }))
 })
