@@ -7,7 +7,7 @@ import { BackendLaws } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
 import { vi } from "vitest"
 import { linesOf, report } from "../../../src/cli/commands/verify.ts"
-import type { Verification } from "../../../src/cli/verification.ts"
+import type { Verification } from "../../../src/cli/verify/verification.ts"
 
 const law = { ...BackendLaws.all[0]!, id: "a/law", claim: "its claim" }
 const violation = new BackendLaws.LawViolation({ law: law.id, expected: "this", found: "that" })

@@ -2,8 +2,8 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Logger, Option, Result, Stream } from "effect"
 import { TestClock } from "effect/testing"
-import { checkLaws, type Finding, prepare } from "../../../src/cli/verification.ts"
 import { monitorServer } from "../../../src/cli/verify/serverMonitor.ts"
+import { checkLaws, type Finding, prepare } from "../../../src/cli/verify/verification.ts"
 import * as Memory from "../../../src/layers/Memory.ts"
 import { type Implementation, LockBackend } from "../../../src/LockBackend.ts"
 import {

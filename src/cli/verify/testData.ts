@@ -17,7 +17,7 @@ export interface Run {
 }
 
 /** Returns one line, which ends with a command if there is one. `undefined` if the backend deletes released locks. */
-export const describeLeftovers = Effect.fnUntraced(function*(run: Run): Effect.fn.Return<string | undefined> {
+export const describeTestData = Effect.fnUntraced(function*(run: Run): Effect.fn.Return<string | undefined> {
   const { address, backend, mainNamespace } = run
   if (["etcd", "gcs", "memcached"].includes(backend)) return undefined
   if (backend === "kubernetes") {

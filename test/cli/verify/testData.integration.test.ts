@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Result } from "effect"
 import { DatabaseSync } from "node:sqlite"
-import { describeLeftovers } from "../../../src/cli/verify/leftovers.ts"
+import { describeTestData } from "../../../src/cli/verify/testData.ts"
 import { parse } from "../../../src/urls/parsing/parse.ts"
 import { effectLock, folder, program, quoted, run, runsUntil, start } from "../../support/commandLine.ts"
 
@@ -20,7 +20,7 @@ it.effect.each(
 )("the advice for %s has no password", ([backend, url, advice]) =>
   Effect.gen(function*() {
     const address = Result.getOrThrow(parse(url))
-    const line = yield* describeLeftovers({ address, backend, mainNamespace: "ours", namespaces: new Set(["ours"]) })
+    const line = yield* describeTestData({ address, backend, mainNamespace: "ours", namespaces: new Set(["ours"]) })
     assert.match(line!, advice)
     assert.notInclude(line, "s3cr3t")
   }))

@@ -6,12 +6,12 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
-import { LockBackend } from "../LockBackend.ts"
-import { backendError, LockBackendError, Misconfigured, retryAfter, Unauthorized } from "../LockError.ts"
-import * as BackendLaws from "../testing/BackendLaws.ts"
-import { type Law, LawEnvironment, OnExcused, Supervisor } from "../testing/Law.ts"
-import { persistent } from "../testing/laws/persistent.ts"
-import { isDenied, isListingDenied, isProvoked, monitorServer, type ServerMonitor } from "./verify/serverMonitor.ts"
+import { LockBackend } from "../../LockBackend.ts"
+import { backendError, LockBackendError, Misconfigured, retryAfter, Unauthorized } from "../../LockError.ts"
+import * as BackendLaws from "../../testing/BackendLaws.ts"
+import { type Law, LawEnvironment, OnExcused, Supervisor } from "../../testing/Law.ts"
+import { persistent } from "../../testing/laws/persistent.ts"
+import { isDenied, isListingDenied, isProvoked, monitorServer, type ServerMonitor } from "./serverMonitor.ts"
 
 type Backend = LockBackend["Service"]
 

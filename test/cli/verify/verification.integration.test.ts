@@ -4,8 +4,8 @@ import { Clock, Duration, Effect, Logger, Random, Stream } from "effect"
 import * as Gcs from "effect-lock/layers/Gcs"
 import { HttpClient } from "effect/http"
 import { TestClock } from "effect/testing"
-import { prepare } from "../../src/cli/verification.ts"
-import { type Fault, GcsServer, problem } from "../support/servers/GcsServer.ts"
+import { prepare } from "../../../src/cli/verify/verification.ts"
+import { type Fault, GcsServer, problem } from "../../support/servers/GcsServer.ts"
 
 const unavailable: Fault = { _tag: "Answer", reply: problem(503, "backendError"), applied: false }
 
