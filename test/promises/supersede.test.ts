@@ -44,6 +44,20 @@ describe("supersede in async code", () => {
     assert.deepStrictEqual([await next, log.lines], ["completed", []])
   })
 
+  const abortError = () => new DOMException("aborted", "AbortError")
+  it.each([
+    ["two aborts", new AggregateError([abortError(), abortError()]), 0],
+    ["a destroyed stream", Object.assign(new Error("Premature close"), { code: "ERR_STREAM_PREMATURE_CLOSE" }), 0],
+    ["an abort and a failed rollback", new AggregateError([abortError(), new Error("no rollback")]), 1]
+  ])("logs only a real failure of work that stops with %s", async (_, error, lines) => {
+    const work = ({ signal }: Held) => once(signal, "abort").then(() => Promise.reject(error))
+    const old = outcome(instance().withLock("chat", newest, work))
+    await pass(1)
+    await Promise.all([instance().withLock("chat", newest, () => {}), pass(2)])
+    assert.strictEqual(await old, "LockLost(Superseded)")
+    assert.lengthOf(log.lines, lines)
+  })
+
   it("refuses a lower rank", async () => {
     await instance().withLock("chat", { supersede: { rank: 2 } }, () => {})
     const late = instance().withLock("chat", { supersede: { rank: 1 } }, () => assert.fail())

@@ -158,6 +158,22 @@ describe("supersede", () => {
       assert.strictEqual(yield* outcome(second), "completed")
     }))
 
+  it.effect("still refuses a lower rank after a call without a rank", () =>
+    Effect.gen(function*() {
+      const { a, b } = yield* twoProcesses
+      yield* a.guard(Effect.void, "key", { supersede: { rank: 10 } })
+      const unranked = yield* start(b.guard(Effect.sleep(1000), "key", newest))
+      yield* TestClock.adjust(100)
+      for (const locks of [a, b]) {
+        const late = yield* start(locks.guard(Effect.void, "key", { supersede: { rank: 3 } }))
+        yield* TestClock.adjust(300)
+        assert.strictEqual(yield* outcome(late), "LockContended(Superseded)")
+      }
+      yield* TestClock.adjust(1000)
+      assert.strictEqual(yield* outcome(unranked), "completed")
+      yield* a.guard(Effect.void, "key", { supersede: { rank: 11 } })
+    }))
+
   it.effect("hides its ticket, and sends nothing once the call has ended", () =>
     Effect.gen(function*() {
       const { a, one } = yield* twoProcesses
@@ -213,7 +229,6 @@ describe("supersede", () => {
       const flight = { read: () => Effect.succeedNone, compute: () => Effect.void }
       const calls: Record<string, Effect.Effect<unknown, unknown, LockBackend | Scope.Scope>> = {
         noWait: Lock.guard(Effect.void, "key", { supersede: true, wait: 0 }),
-        noRank: Lock.guard(Effect.void, "key", { supersede: { rank: NaN } }),
         // @ts-expect-error no rank
         misspelt: Lock.guard(Effect.void, "key", { supersede: { rnak: 1 } }),
         // @ts-expect-error no such option
@@ -244,6 +259,8 @@ describe("supersede", () => {
       for (const [name, call] of Object.entries(calls)) {
         assert.strictEqual(outcomeOf(yield* Effect.exit(call)), "InvalidLockRequest(supersede)", name)
       }
+      const noRank = yield* Effect.flip(Lock.guard(Effect.void, "key", { supersede: { rank: NaN } }))
+      assert.include(noRank.message, "supersede.rank is NaN")
       // @ts-expect-error no such option
       const asDefault = Effect.provide(withLock("key"), MemoryLock.layer({ defaults: { supersede: true } }))
       assert.include((yield* Effect.flip(asDefault)).message, "only as an option of withLock or guard")

@@ -1,11 +1,11 @@
 /** The streamed responses of docs/http.md on a real HTTP server. Their locks are in memory, on the test clock. */
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Layer, Logger, type Scope, Stream } from "effect"
+import { Deferred, Effect, Fiber, Layer, Logger, type Scope, Stream } from "effect"
 import { Lock, type LockBackend, type LockError, Permits, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { Doubles } from "effect-lock/testing"
-import { HttpRouter, type HttpServerResponse } from "effect/http"
+import { HttpRouter, HttpServerResponse } from "effect/http"
 import { TestClock } from "effect/testing"
 import { once } from "node:events"
 import { createServer, get, type IncomingMessage, type ServerResponse } from "node:http"
@@ -146,6 +146,42 @@ describe("a reply in a chat", () => {
         assert.strictEqual((yield* Fiber.join(stopped)).status, 204)
       }))
   )
+})
+
+describe("a superseded reply whose body has no guard", () => {
+  const newest = { supersede: true, ttl: "3 seconds" } as const
+  const replyWith = (body: Body) => Effect.as(withLock("chat", newest), HttpServerResponse.stream(body))
+  const logged = <E>(test: (lines: Array<string>) => Effect.Effect<void, E, LockBackend | Scope.Scope>) => {
+    const lines: Array<string> = []
+    const logger = Logger.make(({ logLevel, message }) => {
+      if (logLevel !== "Info") lines.push(String(message))
+    })
+    return test(lines).pipe(Effect.scoped, Effect.provide([Memory.layer(), Logger.layer([logger])]))
+  }
+
+  it.effect("is cut off without a log line", () =>
+    logged(Effect.fnUntraced(function*(lines) {
+      const response = yield* (yield* serve(replyWith(firstRow))).respond
+      const cutOff = yield* Effect.forkChild(isCutOff(response), { startImmediately: true })
+      yield* withLock("chat", newest)
+      assert.isTrue(yield* Fiber.join(cutOff))
+      assert.deepStrictEqual(lines, [])
+    })))
+
+  it.effect("keeps its lock until it has ended, with a warning, if a timeout has hidden its request", () =>
+    logged(Effect.fnUntraced(function*(lines) {
+      const end = yield* Deferred.make<void>()
+      const handler = Effect.suspend(() => replyWith(Stream.interruptWhen(firstRow, Deferred.await(end))))
+      const limited = Effect.catchTag(Effect.timeout(handler, "1 hour"), "TimeoutError", Effect.die)
+      yield* (yield* serve(limited)).respond
+      const newer = yield* Effect.forkChild(withLock("chat", newest), { startImmediately: true })
+      yield* TestClock.adjust("10 seconds")
+      assert.isUndefined(newer.pollUnsafe())
+      assert.lengthOf(lines, 1)
+      assert.include(lines[0], "Lock.guardStream")
+      yield* Deferred.succeed(end, undefined)
+      yield* Fiber.join(newer)
+    })))
 })
 
 it.effect.each(["a", "b"])(

@@ -15,6 +15,7 @@ import type { ContextKeys } from "../copies/copies.ts"
 import { logError } from "../telemetry/log.ts"
 import { mayCommitLater } from "../transactions/transactions.ts"
 import { Branches } from "./branches.ts"
+import { isHttpResponse } from "./httpResponses.ts"
 
 /** Fails with `lost`, for work that the loss has stopped and that has ended with `cause`. */
 export const failWithLoss = <E>(lost: LockLost, cause: Cause.Cause<E>): Effect.Effect<never, E | LockLost> =>
@@ -126,7 +127,9 @@ const hiddenLossOf = (cause: Cause.Cause<unknown>): LockLost | undefined => {
 }
 
 const logDefects = (cause: Cause.Cause<unknown>, key: string | undefined): Effect.Effect<void> => {
-  const unreported = defectsOf(cause).reasons.filter((reason) => !isLoss(reason) && !reason.annotations.has(Logged.key))
+  const unreported = cause.reasons.filter(Cause.isDieReason).filter(({ annotations, defect }) =>
+    !(defect instanceof LockLost) && !isHttpResponse(defect) && !annotations.has(Logged.key)
+  )
   if (unreported.length === 0) return Effect.void
   const lock = key === undefined ? "a lock" : `lock ${JSON.stringify(key)}`
   const log = logError(`the work under ${lock} failed while it was being stopped`, Cause.fromReasons(unreported))

@@ -16,6 +16,9 @@ export interface SupersededLease {
   sources: Set<Scope.Scope> | undefined
   readonly hasVisibleWork: boolean
   readonly mayHaveHiddenWork: boolean
+  readonly hasUnguardedBody: boolean
+  readonly key: string
+  warn(message: string): void
   watch(stop: () => void): () => void
   supersedeWithStream(): void
 }
@@ -31,6 +34,7 @@ export class SupersededWork {
   private readonly lease: SupersededLease
   private readonly ttl: number
   private idleSince: number | undefined
+  private looksAtUnguardedBody = 0
 
   constructor(lease: SupersededLease, ttl: number) {
     this.lease = lease
@@ -40,6 +44,12 @@ export class SupersededWork {
   /** Visible work keeps the lock for as long as it runs. Work that may be hidden gets one ttl, as after a loss. */
   isOver({ monotonic }: Stamp): boolean {
     const { lease, ttl } = this
+    if (lease.hasUnguardedBody && ++this.looksAtUnguardedBody === looksBeforeWarning) {
+      lease.warn(
+        `lock ${JSON.stringify(lease.key)} is superseded, but its HTTP request can't be stopped, so the newer call `
+          + "waits until that request has ended. Pass the lease to Lock.guardStream for the response's body"
+      )
+    }
     this.idleSince = lease.hasVisibleWork ? undefined : this.idleSince ?? monotonic
     const idleFor = monotonic - (this.idleSince ?? monotonic)
     return idleFor + roundOff >= (lease.mayHaveHiddenWork ? ttl : lookEvery)
@@ -75,6 +85,9 @@ export const trackSource = (
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+/** A guarded body may not have started yet when its lease is superseded, so the warning waits for about a second. */
+const looksBeforeWarning = 10
 
 const leasesBySource = new WeakMap<Scope.Scope, SupersededLease>()
 
