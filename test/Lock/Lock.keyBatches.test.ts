@@ -1,6 +1,6 @@
 /** A call for several keys asks for them together, gives back what it can't use yet, and releases them together. */
 import { assert, describe, it } from "@effect/vitest"
-import { Cause, Clock, Duration, Effect, Exit, Fiber, Metric, Option, Schedule, type Scope } from "effect"
+import { Cause, Clock, Duration, Effect, Exit, Fiber, Metric, Option, Schedule, type Scope, Semaphore } from "effect"
 import { Lock, type LockBackend, LockBackendError, type LockOptions, Throttled } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
@@ -40,11 +40,12 @@ const alarmsOf = <R>(effect: Effect.Effect<unknown, unknown, R>) =>
 describe("round trips for free keys", () => {
   const rows: ReadonlyArray<[keys: number, connections: number | undefined, options: LockOptions, trips: number]> = [
     [2, undefined, {}, 2],
-    [300, undefined, {}, 2],
-    [300, undefined, { handOver: "250 millis", maxHold: "1 second" }, 2],
-    [300, undefined, { wait: "10 seconds" }, 2],
+    [32, undefined, {}, 2],
+    [300, undefined, {}, 3],
+    [300, undefined, { handOver: "250 millis", maxHold: "1 second" }, 3],
+    [300, undefined, { wait: "10 seconds" }, 3],
     [300, undefined, { wait: "1 second" }, 3],
-    [3000, undefined, {}, 12],
+    [3000, undefined, {}, 13],
     [6, 2, {}, 6],
     [6, undefined, { wait: 0 }, 7]
   ]
@@ -62,6 +63,37 @@ describe("round trips for free keys", () => {
     Effect.gen(function*() {
       const { provide } = yield* pooled({})
       assert.include<object>(yield* run(provide(way(Effect.fail("no"), keysOf(20)))), { error: "no", took: 40 })
+    }))
+
+  it.effect("a server that answers 40 requests a second is not asked for more keys than it can answer in time", () =>
+    Effect.gen(function*() {
+      const server = yield* Semaphore.make(1)
+      let requests = 0
+      const served = Effect.suspend(() => (requests++, server.withPermit(Effect.sleep(25))))
+      const { provide } = yield* backend((real) => ({
+        tryAcquire: (request) => Effect.andThen(served, real.tryAcquire(request)),
+        release: (request) => Effect.andThen(served, real.release(request))
+      }))
+      const { exit } = yield* run(alarmsOf(provide(Lock.guardAll(Effect.void, keysOf(400)))))
+      assert.deepStrictEqual([exit, requests], [Exit.succeed([]), 800])
+    }))
+
+  it.effect.each(ways)("%s raises no alarm if only its releases outlast maxHold", ([, way]) =>
+    Effect.gen(function*() {
+      const { provide } = yield* pooled({ connections: 2 })
+      const { exit } = yield* run(alarmsOf(provide(way(Effect.sleep(100), keysOf(40), { maxHold: 200 }))))
+      assert.deepStrictEqual(exit, Exit.succeed([]))
+    }))
+
+  it.effect("a call that has waited for a key still releases its keys together", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* pooled({})
+      yield* hold(real, "k0015", "other", 5000)
+      const call = Effect.flatMap(
+        Lock.guardAll(Clock.currentTimeMillis, keysOf(20)),
+        (workEndedAt) => Effect.map(Clock.currentTimeMillis, (now) => now - workEndedAt)
+      )
+      assert.deepStrictEqual((yield* run(provide(call))).exit, Exit.succeed(20))
     }))
 
   it.effect("keys that come free one by one cost a linear number of requests", () =>

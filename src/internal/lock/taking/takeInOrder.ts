@@ -10,7 +10,7 @@ import type { BackendState } from "../backendState.ts"
 import { LeaseHandle } from "../holding/leaseHandle.ts"
 import { ReleaseGroup } from "../holding/releaseGroup.ts"
 import type { Restore } from "../support/waitForCallback.ts"
-import { batchPlanner, maxBatchOn } from "./batchSize.ts"
+import { batchPlanner, capacityOf, maxBatchOn } from "./batchSize.ts"
 import { type Acquire, KeyBatch, type TakeError } from "./keyBatch.ts"
 import { keepInScope } from "./request.ts"
 
@@ -67,8 +67,9 @@ const pass = (call: CallForAll, batch: KeyBatch): Effect.Effect<ReadonlyArray<Le
           return group.giveBack(exit)
         }
         if (exit.value.length < call.names.length) return group.giveBack(Exit.interrupt())
-        for (const lease of exit.value) LeaseHandle.heldOf(lease)!.setAwaitsOtherKeys(false)
-        return group.seal()
+        const leases = exit.value.map((lease) => LeaseHandle.heldOf(lease)!)
+        for (const lease of leases) lease.setAwaitsOtherKeys(false)
+        return group.seal(() => leases.forEach((lease) => lease.onGroupReleasing()))
       })
   )
 
@@ -77,16 +78,25 @@ const collect = Effect.fnUntraced(function*(call: CallForAll, batch: KeyBatch, g
   const { backendState, calledAt, names, options, options: { maxHold }, restore } = call
   const planBatch = batchPlanner(backendState, names, options)
   const leases: Array<Lease> = []
+  let capacity: number | undefined
+  let first = { index: 0, grantedAt: calledAt }
   for (let index = 0; index < names.length; index++) {
-    if (!batch.has(index)) {
+    const beginsBatch = !batch.has(index)
+    if (beginsBatch) {
+      // The wait for a held key says nothing about the link's speed.
+      if (index > 0 && !batch.hasBlockedKey) {
+        capacity = capacityOf(index - first.index, (yield* monotonic) - first.grantedAt, options)
+        group.limitTo(capacity)
+      }
       yield* restore(batch.awaitWithdrawals)
       // The first batch gets exactly the call's `wait`, so that its options are found in the cache.
       const now = batch.isNew ? calledAt : yield* monotonic
       const wait = Math.max(options.wait - (now - calledAt), 0)
-      yield* batch.ask(index, planBatch(index, now, wait), call.acquireWithin(wait))
+      yield* batch.ask(index, planBatch(index, now, wait, capacity), call.acquireWithin(wait))
     }
     if (index > 0 && maxHold < Infinity && (yield* restore(batch.isBlockedFor(index, maxHold, backendState)))) break
     yield* restore(batch.await(index))
+    if (beginsBatch) first = { index, grantedAt: yield* monotonic }
     const lease = batch.take(index)!
     lease.releaseGroup = group
     leases.push(yield* keepInScope(lease, group.leaseScope, { ifAvailable: false }, restore))
