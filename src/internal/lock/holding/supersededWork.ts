@@ -47,11 +47,13 @@ export class SupersededWork {
     if (lease.hasUnguardedBody && ++this.looksAtUnguardedBody === looksBeforeWarning) {
       lease.warn(
         `lock ${JSON.stringify(lease.key)} is superseded, but its HTTP request can't be stopped, so the newer call `
-          + "waits until that request has ended. Pass the lease to Lock.guardStream for the response's body"
+          + `waits until the lock's scope closes, or for ${ttlsOfUnguardedBody} times the ttl. `
+          + "Guard the whole body of the response with Lock.guardStream"
       )
     }
     this.idleSince = lease.hasVisibleWork ? undefined : this.idleSince ?? monotonic
     const idleFor = monotonic - (this.idleSince ?? monotonic)
+    if (lease.hasUnguardedBody) return idleFor + roundOff >= ttlsOfUnguardedBody * ttl
     return idleFor + roundOff >= (lease.mayHaveHiddenWork ? ttl : lookEvery)
   }
 }
@@ -85,6 +87,9 @@ export const trackSource = (
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+/** A request ends by itself, so it gets longer. But a handler may have put its lease into a scope that never closes. */
+const ttlsOfUnguardedBody = 10
 
 /** A guarded body may not have started yet when its lease is superseded, so the warning waits for about a second. */
 const looksBeforeWarning = 10
