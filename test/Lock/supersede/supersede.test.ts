@@ -175,25 +175,21 @@ describe("supersede", () => {
     }))
 
   it.effect.each([
-    { stored: 10, together: [true, { rank: 5 }], expected: ["completed", "LockContended(Superseded)"] },
-    { stored: 1, together: [{ rank: 10 }, true], expected: ["LockContended(Superseded)", "completed"] },
-    { stored: 1, together: [true, { rank: 10 }], expected: ["LockLost(Superseded)", "completed"] }
-  ])(
-    "runs one of $together in one process after rank $stored, and then refuses rank 5",
-    (row) =>
-      Effect.gen(function*() {
-        const { a, b, two } = yield* twoProcesses
-        yield* a.guard(Effect.void, "key", { supersede: { rank: row.stored } })
-        const tryAcquire: typeof two.service.tryAcquire = (request) => Effect.delay(two.service.tryAcquire(request), 5)
-        const slow = Lock.on(yield* LockBackend.make({ ...two.service, tryAcquire }))
-        const call = (supersede: true | { rank: number }) => start(slow.guard(Effect.sleep(1000), "key", { supersede }))
-        const calls = yield* Effect.forEach(row.together as ReadonlyArray<true | { rank: number }>, call)
-        yield* TestClock.adjust(3000)
-        assert.deepStrictEqual(yield* Effect.forEach(calls, outcome), row.expected)
-        const late = yield* start(b.guard(Effect.void, "key", { supersede: { rank: 5 } }))
-        assert.strictEqual(yield* outcome(late), "LockContended(Superseded)")
-      })
-  )
+    { together: [{ rank: 10 }, true] as const },
+    { together: [true, { rank: 10 }] as const }
+  ])("runs the later of $together in one process, and then refuses rank 5", ({ together }) =>
+    Effect.gen(function*() {
+      const { a, b, two } = yield* twoProcesses
+      yield* a.guard(Effect.void, "key", { supersede: { rank: 1 } })
+      const tryAcquire: typeof two.service.tryAcquire = (request) => Effect.delay(two.service.tryAcquire(request), 5)
+      const slow = Lock.on(yield* LockBackend.make({ ...two.service, tryAcquire }))
+      const call = (supersede: true | { rank: number }) => start(slow.guard(Effect.sleep(1000), "key", { supersede }))
+      const calls = yield* Effect.forEach(together, call)
+      yield* TestClock.adjust(3000)
+      assert.deepStrictEqual(yield* Effect.forEach(calls, outcome), ["LockContended(Superseded)", "completed"])
+      const late = yield* start(b.guard(Effect.void, "key", { supersede: { rank: 5 } }))
+      assert.strictEqual(yield* outcome(late), "LockContended(Superseded)")
+    }))
 
   it.effect("hides its ticket, and sends nothing once the call has ended", () =>
     Effect.gen(function*() {

@@ -1,7 +1,7 @@
 /** The streamed responses of docs/http.md on a real HTTP server. Their locks are in memory, on the test clock. */
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
 import { assert, describe, it } from "@effect/vitest"
-import { Deferred, Effect, Fiber, Layer, Logger, Scope, Stream } from "effect"
+import { Deferred, Effect, Exit, Fiber, Layer, Logger, Scope, Stream } from "effect"
 import { Lock, type LockBackend, type LockError, Permits, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { Doubles } from "effect-lock/testing"
@@ -185,12 +185,13 @@ describe("a superseded reply whose body has no guard", () => {
 
   it.effect("is free after ten ttls if its scope outlives the request", () =>
     logged(Effect.fnUntraced(function*() {
-      const session = yield* Effect.scope
+      const session = yield* Scope.make()
       const handler = Effect.as(Scope.provide(withLock("chat", newest), session), HttpServerResponse.empty())
       yield* (yield* serve(handler)).respond
       const newer = yield* Effect.forkChild(withLock("chat", newest), { startImmediately: true })
       yield* TestClock.adjust("31 seconds")
       assert.strictEqual(newer.pollUnsafe()?._tag, "Success")
+      yield* Scope.close(session, Exit.fail("the session has ended"))
     })))
 })
 
