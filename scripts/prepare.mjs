@@ -4,14 +4,11 @@
 // It is not the script `prepare`, because npm warns of that one whenever the package file is installed.
 //
 // `npm install` in any other clone builds too, unless there is a `dist`. `npm ci`, which the set-up uses, does not.
-//
-// Plain JavaScript for any Node.js from 18 on and without dependencies, like scripts/run.mjs.
 import { spawnSync } from "node:child_process"
 import { existsSync } from "node:fs"
 import * as path from "node:path"
-import { fileURLToPath } from "node:url"
 
-const root = path.dirname(path.dirname(fileURLToPath(import.meta.url)))
+const root = path.dirname(import.meta.dirname)
 
 if (process.env.npm_command !== "ci" && !existsSync(path.join(root, "dist"))) {
   const { error, status } = spawnSync("npm", ["run", "--silent", "prepack"], {

@@ -1,14 +1,17 @@
-// Starts every command of package.json: installs the dependencies if they are missing, then passes its arguments to the
-// Node.js among them.
+// Starts every command of package.json: installs the dependencies if they are missing, then passes its arguments to
+// Node.js.
 //
-// This file and setup/dependencies.mjs are plain JavaScript for Node.js 18, because they run before anything is installed.
+// This file is plain JavaScript, so that an older Node.js can load it and print the refusal.
 import { spawn } from "node:child_process"
-import * as path from "node:path"
-import { installDependencies, modules } from "./setup/dependencies.mjs"
 
-const node = installDependencies()
-const PATH = `${path.join(modules, ".bin")}${path.delimiter}${process.env.PATH}`
-const child = spawn(node, process.argv.slice(2), { stdio: "inherit", env: { ...process.env, PATH } })
+if (Number.parseInt(process.versions.node) < 26) {
+  console.error(`setup: this needs Node.js 26 or newer, and the machine has ${process.version}`)
+  process.exit(1)
+}
+
+const { installPackagesOf, root } = await import("./setup/dependencies.mjs")
+installPackagesOf(root)
+const child = spawn(process.execPath, process.argv.slice(2), { stdio: "inherit" })
 
 for (const signal of /** @type {const} */ (["SIGINT", "SIGTERM", "SIGHUP"])) {
   // A terminal sends Ctrl-C to the child too, and a second signal would cut its clean-up short.

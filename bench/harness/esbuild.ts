@@ -27,7 +27,7 @@ export const bundler = async (): Promise<Bundle | undefined> => {
       logLevel: "silent",
       format: "esm",
       platform: "node",
-      target: "node22",
+      target: "node26",
       external,
       legalComments: "none",
       conditions

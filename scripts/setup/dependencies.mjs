@@ -1,10 +1,9 @@
-// Installs the npm packages and the Node.js that the commands need. Prints nothing if they are installed already.
+// Installs the npm packages that the commands need. Prints nothing if they are installed already.
 import { spawnSync } from "node:child_process"
-import { existsSync, readFileSync, realpathSync, rmSync } from "node:fs"
+import { readFileSync } from "node:fs"
 import * as path from "node:path"
-import { fileURLToPath } from "node:url"
 
-export const root = path.join(path.dirname(fileURLToPath(import.meta.url)), "../..")
+export const root = path.join(import.meta.dirname, "../..")
 export const modules = path.join(root, "node_modules")
 const windows = process.platform === "win32"
 
@@ -21,10 +20,6 @@ const fail = (message) => {
   process.exit(1)
 }
 
-/** The PATH without this folder's node_modules: npm must not run on a Node.js that it is about to replace. */
-export const outerPath = () =>
-  (process.env.PATH ?? "").split(path.delimiter).filter((folder) => !folder.startsWith(modules)).join(path.delimiter)
-
 /**
  * Runs an installer.
  *
@@ -33,7 +28,7 @@ export const outerPath = () =>
  * @param {import("node:child_process").StdioOptions} stdio
  */
 export const run = (command, args, stdio = [0, 2, 2], cwd = root) =>
-  spawnSync(command, args, { cwd, stdio, encoding: "utf8", shell: windows, env: { ...process.env, PATH: outerPath() } })
+  spawnSync(command, args, { cwd, stdio, encoding: "utf8", shell: windows })
 
 /** @param {string} file */
 const packagesOf = (file) => {
@@ -79,40 +74,4 @@ export const installPackagesOf = (name, withDev = true) => {
   if (npm.error !== undefined) fail(`npm could not be run: ${npm.error.message}`)
   if (npm.status !== 0) fail("npm ci failed, see above. It needs the npm registry.")
   return true
-}
-
-/** The program of the npm package `node`. */
-const ownNode = path.join(modules, windows ? "node/bin/node.exe" : ".bin/node")
-
-/** @param {string} version */
-const isNewEnough = (version) => {
-  const [major = 0, minor = 0] = version.replace(/^v/, "").split(".").map(Number)
-  return major > 22 || (major === 22 && minor >= 19)
-}
-
-const ownNodeRuns = () => {
-  if (!existsSync(ownNode)) return false
-  if (realpathSync(ownNode) === realpathSync(process.execPath)) return isNewEnough(process.version)
-  const { status, stdout } = spawnSync(ownNode, ["--version"], { encoding: "utf8" })
-  return status === 0 && isNewEnough(stdout.trim())
-}
-
-/** Installs the repository's packages, and returns a Node.js that is new enough. */
-export const installDependencies = () => {
-  const wereMissing = installPackagesOf(root)
-  if (ownNodeRuns()) return ownNode
-  if (!wereMissing && !existsSync(ownNode) && isNewEnough(process.version)) return process.execPath
-  // The package gets its program from an install script, and npm may be configured not to run those.
-  log("installing Node.js for the scripts (npm rebuild node)")
-  run("npm", ["rebuild", "node", "--ignore-scripts=false", "--loglevel=error"])
-  if (ownNodeRuns()) return ownNode
-  if (!isNewEnough(process.version)) {
-    fail(
-      `this needs Node.js 22.19 or newer. The machine has ${process.version}, and the npm package \`node\` could not `
-        + "be installed, see above. Install a newer Node.js."
-    )
-  }
-  // A broken `node` must not come before the machine's own on the PATH.
-  rmSync(ownNode, { force: true })
-  return process.execPath
 }

@@ -5,7 +5,7 @@
 import { existsSync } from "node:fs"
 import * as path from "node:path"
 import { createInterface } from "node:readline/promises"
-import { log, modules, outerPath, run } from "./dependencies.mjs"
+import { log, modules, run } from "./dependencies.mjs"
 
 /** A program from the system's package manager. */
 interface SystemProgram {
@@ -34,7 +34,7 @@ export const isRoot: boolean = process.getuid?.() === 0
 
 /** Also looks in the `sbin` beside each folder: Debian keeps servers there, and off its users' PATH. */
 export const isOnPath = (program: string): boolean =>
-  outerPath().split(path.delimiter).some((folder) =>
+  (process.env["PATH"] ?? "").split(path.delimiter).some((folder) =>
     [folder, path.join(folder, "../sbin")].some((directory) => existsSync(path.join(directory, program)))
   )
 

@@ -9,10 +9,10 @@ import { cacheFolder } from "./cacheFolder.ts"
 // Without a handler, this signal opens Node's debugger.
 process.on("SIGUSR1", () => {})
 
-// Node 22.15 to 22.18 are untested but accepted, because existing cron jobs may run on them.
-const [major = 0, minor = 0] = process.versions.node.split(".").map(Number)
-if (major < 22 || (major === 22 && minor < 15)) {
-  process.stderr.write(`effect-lock: needs Node 22.19 or newer, and this is ${process.version}\n`)
+// Bun and Deno report a version of Node too, which can be older than the features that they have.
+const { bun, deno, node } = process.versions
+if (bun === undefined && deno === undefined && Number.parseInt(node) < 26) {
+  process.stderr.write(`effect-lock: needs Node 26 or newer, and this is ${process.version}\n`)
   process.exit(78)
 }
 

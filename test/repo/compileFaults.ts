@@ -4,7 +4,8 @@
  */
 import { lauxlib, lua, type Prototype, to_jsstring, to_luastring } from "fengari"
 import * as path from "node:path"
-import type { Diagnostic } from "typescript/unstable/sync"
+import { createFileSystemLayer } from "typescript/fs"
+import type { Diagnostic } from "typescript/sync"
 import { startCompiler } from "./compiler.ts"
 
 /** A changed file of TypeScript. */
@@ -32,12 +33,10 @@ export const faultsOfFiles = (root: string, files: ReadonlyArray<ChangedFile>): 
   const config = at("tsconfig.mutants.json")
   const texts = new Map(files.map(({ text }, index) => [names[index]!, text]))
   texts.set(config, JSON.stringify({ extends: "./tsconfig.json", include: [], files: names }))
-  const api = startCompiler({
-    cwd: root,
-    fs: { readFile: (name) => texts.get(name), fileExists: (name) => texts.has(name) || undefined }
-  })
+  const api = startCompiler({ cwd: root })
   try {
-    const { program } = api.updateSnapshot({ openProjects: [config] }).getProject(config)!
+    const snapshot = api.createSnapshot({ openProjects: [config], fileSystem: createFileSystemLayer([...texts]) })
+    const { program } = snapshot.getConfiguredProject(config)!
     return files.map(({ file, replace }, index) =>
       [
         ...program.getSyntacticDiagnostics(names[index]),

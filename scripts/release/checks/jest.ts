@@ -1,6 +1,6 @@
 /**
  * The tests of docs/promises.md pass under Jest in a CommonJS project, with that page's set-up and with that of
- * docs/deploying.md: on the oldest Jest and Node that the manual names for each, and on the newest Jest 30.
+ * docs/deploying.md: on the oldest Jest that the manual names for each, and on the newest Jest 30.
  */
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
@@ -18,10 +18,9 @@ export const jest = async (): Promise<Complaints> => {
     "to-cjs.cjs": deploying.find(({ info }) => info === "js jest")!.code
   }
   const setUps = [
-    { packages: ["jest@30.4", "node@24.9.0"], files: native },
+    { packages: ["jest@30.4"], files: native },
     { packages: ["jest@30"], files: native },
-    { packages: ["jest@29", "node@22.19.0", "esbuild"], files: transformed },
-    { packages: ["jest@30", "node@22.19.0", "esbuild"], files: transformed }
+    { packages: ["jest@29", "esbuild"], files: transformed }
   ]
   for (const { files, packages } of setUps) {
     const project = await projectWith(...packages)

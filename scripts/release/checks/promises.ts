@@ -15,7 +15,7 @@ export const promises = (): Promise<Complaints> =>
   Effect.runPromise(Effect.scoped(Effect.flatMap(redisServer(), ({ url }) => Effect.promise(() => complaintsOn(url)))))
 
 const complaintsOn = async (url: string): Promise<Complaints> => {
-  const project = await projectWith("ioredis", ...otherDrivers, "esbuild", "vite@8.4.6", "bun@1.5.0", "node@22.19.0")
+  const project = await projectWith("ioredis", ...otherDrivers, "esbuild", "vite@8.4.6", "bun@1.5.0", "node@26.0.0")
   project.write("vite.config.js", "export default { ssr: { noExternal: true }, build: { sourcemap: true } }")
   const complaints: Array<string> = []
   for (const [opener, imports] of Object.entries(openers)) {

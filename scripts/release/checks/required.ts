@@ -20,7 +20,7 @@ const compilerOptions = { module: "NodeNext", strict: true, skipLibCheck: true, 
 
 /** A CommonJS program is compiled against the package, and runs on this Node and on the oldest that is supported. */
 export const required = async (): Promise<Complaints> => {
-  const project = await projectWith("typescript", "@types/node", "node@22.19.0")
+  const project = await projectWith("typescript", "@types/node", "node@26.0.0")
   project.write("program.cts", program)
   project.write("tsconfig.json", JSON.stringify({ compilerOptions }))
   await project.succeed("tsc", [])

@@ -25,7 +25,6 @@ export const compile = (dialect: Dialect, statement: string, table: string): Com
   const names: Array<string> = []
   const numbers = new Map<string, number>()
   const numbered = statement.replace(parameter, (name) => {
-    // SQLite has numbered parameters too, but node:sqlite can't bind them by position in Node 22.19 and 24.0 to 24.6.
     if (dialect !== "pg" || !numbers.has(name)) numbers.set(name, names.push(name))
     const isText = name.startsWith(":")
     if (dialect === "pg") return `$${numbers.get(name)}::${isText ? "text" : "bigint"}`

@@ -16,7 +16,7 @@ export const requireNodeOnUnix = (subcommand: "run" | "drill"): Effect.Effect<vo
 const refusalOf = ({ platform, versions: { bun, deno } }: NodeJS.Process): string | undefined => {
   if (platform === "win32") return "does not work on Windows, which has no signal to stop a process gracefully: use WSL"
   // These runtimes start their monotonic clock at 0 in each process, but we compare its readings across processes.
-  const advice = "install Node 22.19 or newer, and start effect-lock"
+  const advice = "install Node 26 or newer, and start effect-lock"
   if (bun !== undefined) return `needs Node, and this is Bun ${bun}: ${advice} without --bun`
   if (deno !== undefined) return `needs Node, and this is Deno ${deno}: ${advice} with it`
   return undefined

@@ -1,14 +1,7 @@
 /** What differs between the SQLite drivers. Each error has the fields that the real driver gave it. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect } from "effect"
-import * as Sql from "effect-lock/layers/Sql"
 import { SqlError, UnknownError } from "effect/sql/SqlError"
-import { DatabaseSync } from "node:sqlite"
-import { vi } from "vitest"
 import { reasonOf } from "../../../src/backends/sql/reasons.ts"
-import { operationsWith } from "../../support/backends/operations.ts"
-import { locksOn, on } from "../../support/backends/sqlClients.ts"
-import { sqliteDatabase } from "../../support/backends/sqlDatabases.ts"
 
 const classify = (message: string, fields: object = {}) =>
   reasonOf(new SqlError({ reason: new UnknownError({ cause: Object.assign(new Error(message), fields) }) }), "locks")
@@ -44,23 +37,3 @@ describe("the errors of SQLite drivers", () => {
     }
   })
 })
-
-it.effect("no statement has numbered parameters, which Node 22.19 can't bind", () =>
-  Effect.gen(function*() {
-    const prepare = yield* Effect.acquireRelease(
-      Effect.sync(() => vi.spyOn(DatabaseSync.prototype, "prepare")),
-      (spy) => Effect.sync(() => spy.mockRestore())
-    )
-    const client = yield* Effect.flatten(sqliteDatabase)
-    yield* on(client)(Sql.migrate())
-    const locks = operationsWith({ ttl: "1 minute", budget: "1 minute" })(yield* locksOn(client))
-    for (const each of [locks, locks.with({ key: "pool", part: { permits: 1, limit: 2 } })]) {
-      const { handle } = yield* each.acquire("a")
-      yield* each.renew("a", handle)
-      yield* each.release("a", handle)
-    }
-    yield* on(client)(Sql.prune({ olderThan: "1 day" }))
-    const statements = prepare.mock.calls.map(([text]) => text).filter((text) => text.includes("?"))
-    assert.isAbove(statements.length, 6)
-    assert.deepStrictEqual(statements.filter((text) => /\?\d/.test(text)), [])
-  }))

@@ -2,7 +2,7 @@
 import { execFileSync } from "node:child_process"
 import { copyFileSync, cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import type { API, Project } from "typescript/unstable/sync"
+import type { API, Project, Snapshot } from "typescript/sync"
 import { startCompiler } from "../compiler.ts"
 
 const root = path.join(import.meta.dirname, "../../..")
@@ -19,6 +19,7 @@ export class UserProject {
   private readonly folder: string
   /** All compilations share one compiler, which therefore parses Effect's declarations only once. */
   private readonly compiler: API
+  private snapshot: Snapshot
   private openProjects: Array<string> = []
 
   constructor() {
@@ -31,6 +32,7 @@ export class UserProject {
     writeFileSync(path.join(this.folder, "package.json"), JSON.stringify({ type: "module" }))
     tsc(this.folder, "--init")
     this.compiler = startCompiler({ cwd: this.folder })
+    this.snapshot = this.compiler.createSnapshot()
   }
 
   /** Compiles only these files, because another file's imports could load a type that they fail to load. */
@@ -40,19 +42,16 @@ export class UserProject {
     const config = path.join(folder, "tsconfig.json")
     const compilerOptions = { declaration: true, lib: ["esnext"], types: ["node"] }
     writeFileSync(config, JSON.stringify({ extends: "../tsconfig.json", compilerOptions, files: Object.keys(files) }))
-    const snapshot = this.compiler.updateSnapshot({ openProjects: [config], closeProjects: this.openProjects })
+    using previous = this.snapshot
+    this.snapshot = previous.update({ openProjects: [config], closeProjects: this.openProjects })
     this.openProjects = [config]
-    try {
-      return use(snapshot.getProject(config)!)
-    } finally {
-      snapshot.dispose()
-    }
+    return use(this.snapshot.getConfiguredProject(config)!)
   }
 
   /** The errors from checking these files and emitting their declarations, each with its line of code. */
   errorsOf(files: Readonly<Record<string, string>>): ReadonlyArray<string> {
-    return this.compile(files, ({ program, rootFiles }) =>
-      rootFiles.flatMap((file) =>
+    return this.compile(files, ({ parsedCommandLine, program }) =>
+      parsedCommandLine.fileNames.flatMap((file) =>
         [
           ...program.getSyntacticDiagnostics(file),
           ...program.getSemanticDiagnostics(file),

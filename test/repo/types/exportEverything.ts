@@ -1,13 +1,6 @@
 /** Generates a program that exports a value of every type that a user can reach from one entry point. */
 import * as path from "node:path"
-import {
-  type Checker,
-  type NodeHandle,
-  SignatureKind,
-  type Symbol,
-  SymbolFlags,
-  type Type
-} from "typescript/unstable/sync"
+import { type Checker, type NodeHandle, SignatureKind, type Symbol, SymbolFlags, type Type } from "typescript/sync"
 import type { UserProject } from "./UserProject.ts"
 
 /** Whether `npm test` checks this entry point. `test:faults` checks the others. */
@@ -18,8 +11,8 @@ export const exportEverything = (project: UserProject, subpath: string): Readonl
   const entry = `import type * as Entry from "${subpath}"`
   const types = project.compile(
     { "entry.ts": entry },
-    ({ checker, rootFiles }) =>
-      reachableTypes(checker, checker.getSymbolAtPosition(rootFiles[0]!, entry.indexOf("Entry"))!)
+    ({ checker, parsedCommandLine }) =>
+      reachableTypes(checker, checker.getSymbolAtPosition(parsedCommandLine.fileNames[0]!, entry.indexOf("Entry"))!)
   )
   if (types.length === 0) throw new Error(`found no exports of ${subpath}`)
   const values = types.map((type, index) => `export declare const v${index}: ${type}`)

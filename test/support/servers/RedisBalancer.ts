@@ -83,7 +83,7 @@ export const redisBalancer = (first: Route): Effect.Effect<RedisBalancer, never,
       const pair: Pair = { client, server, subscribes, frozen: false, kept: [] }
       pairs.add(pair)
       let keepsServer = false
-      client.on("data", (data) => {
+      client.on("data", (data: Buffer) => {
         if (holdsUpOne) {
           holdsUpOne = false
           keepsServer = true
@@ -95,7 +95,7 @@ export const redisBalancer = (first: Route): Effect.Effect<RedisBalancer, never,
         subscribes.see(data)
         if (!pair.frozen) server.write(data)
       })
-      server.on("data", (data) => {
+      server.on("data", (data: Buffer) => {
         if (pair.frozen) return
         countMessages.see(data)
         if (holding && subscribes.count > 0) pair.kept.push(data)

@@ -21,7 +21,7 @@ export const tcpServer = (
         socket.on("error", () => socket.destroy())
         socket.on("close", () => sockets.delete(socket))
         const peer: Peer = { say: (bytes) => void socket.write(bytes), hangUp: () => void socket.destroy() }
-        socket.on("data", (chunk) => {
+        socket.on("data", (chunk: Buffer) => {
           unread = Buffer.concat([unread, chunk])
           for (let used = hear(unread, peer); used > 0 && unread.length > 0; used = hear(unread, peer)) {
             unread = unread.subarray(used)

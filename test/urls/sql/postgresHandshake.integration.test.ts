@@ -28,7 +28,7 @@ const recordingServer = (behaviour: Behaviour, own: Certificate, socketPath?: st
         const logins: Array<string> = []
         const greet = (socket: net.Socket, how: string) => {
           socket.on("error", () => {})
-          socket.once("data", (hello) => {
+          socket.once("data", (hello: Buffer) => {
             if (hello.readInt32BE(4) !== 80_877_103) {
               const [words = ""] = hello.toString("latin1", 8).split("\0client_encoding")
               logins.push(`${how} ${words.replaceAll("\0", " ")}`)

@@ -18,7 +18,7 @@ export interface Subject {
 /** The checks by name, in the order in which they must run. */
 export const backendChecks = (subject: Subject): Readonly<Record<string, () => Promise<unknown>>> => ({
   ...subject.backend.needsTable ? { migrate: () => command(subject, "migrate") } : {},
-  "contention with Node 24": () => contention(subject),
+  "contention with Node": () => contention(subject),
   "a killed holder": () => killedHolder(subject),
   "list, inspect, break and jobs": () => operatorCommands(subject),
   ...subject.runtime === deno && !/^(file|sqlite):/.test(subject.url)

@@ -61,15 +61,15 @@ export const deno: Runtime = {
 }
 
 const oldestNode: Runtime = {
-  id: "node22",
-  title: `Node ${versionOf("node22")}`,
-  program: path.join(tools, "node22/bin/node"),
+  id: "oldest-node",
+  title: `Node ${versionOf("oldest-node")}`,
+  program: path.join(tools, "oldest-node/bin/node"),
   flags: ["--no-warnings"],
   supervises: true
 }
 
 /** The Node of all other tests. Its processes contend with those of each runtime. */
-export const node: Runtime = { id: "node24", title: "Node 24", program: process.execPath, flags: [], supervises: true }
+export const node: Runtime = { id: "node", title: "Node", program: process.execPath, flags: [], supervises: true }
 
 export const runtimes: ReadonlyArray<Runtime> = [oldestNode, bun, deno]
 

@@ -1,13 +1,13 @@
 /**
- * Keeps the dispatcher of the application's `fetch`, and with it the application's proxy, while a driver loads undici 8.
+ * Keeps the dispatcher of the application's older undici, and with it its proxy, while a driver loads undici 8.
  *
- * Undici shares its global dispatcher through two properties of `globalThis`. Node 22 and early versions of 24 use only
- * the legacy one. When undici 8 loads, it finds the current one empty, and overwrites both with a default agent.
+ * Undici shares its global dispatcher through two properties of `globalThis`. Undici 6 sets only the legacy one. When
+ * undici 8 loads, it finds the current one empty, and overwrites both with a default agent.
  *
  * Filling the current property beforehand would prevent that. But only undici 8 can make a dispatcher for it, and a
  * placeholder would break an application that uses undici meanwhile. So the overwrite is undone in the next microtask.
  *
- * This file can go when every supported version of Node fills both properties.
+ * This file can go when applications no longer use undici 6.
  */
 
 /** Wraps the import of a package that may load undici 8. */

@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { execFileSync } from "node:child_process"
 import { root } from "../../../support/pages/pages.ts"
 
-/** Runs `code` after `setLegacy()`, which sets a dispatcher as Node 22 does. Tests that the last one set is in place. */
+/** Runs `code` after `setLegacy()`, which sets a dispatcher as undici 6 does. Tests that the last one is in place. */
 const assertKept = (code: string): void => {
   const program = `
     import { createRequire } from "node:module"
@@ -23,7 +23,7 @@ const assertKept = (code: string): void => {
   assert.strictEqual(output, "kept function\n")
 }
 
-describe("the application's dispatcher for fetch is kept", () => {
+describe("the application's dispatcher is kept", () => {
   it.each(Object.entries({
     "when the HTTP client loads": `await runPromise((await driver("nodeHttp")).undici)`,
     // The oldest client does not load undici. After a client that does, the second import has no effect.
