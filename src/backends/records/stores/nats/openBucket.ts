@@ -1,7 +1,7 @@
 /**
  * Opens a NATS key-value bucket on first use, and again whenever the connection has closed.
  */
-import type { KV } from "@nats-io/kv"
+import type { KV, KvStatus } from "@nats-io/kv"
 import type { NatsConnection, NodeConnectionOptions } from "@nats-io/transport-node"
 import * as Effect from "effect/Effect"
 import type { BackendReason } from "../../../../LockError.ts"
@@ -30,6 +30,9 @@ export interface Session {
   /** The id of the server that we were connected to when `checkReplicas` last passed. */
   checkedServerId: string | undefined
 }
+
+/** Names the stream's type through `@nats-io/kv`, which may have its own version of the package that declares it. */
+type ReadStatus = (session: Session) => Effect.Effect<KvStatus["streamInfo"], BackendReason>
 
 /** Loads the driver, and returns the means to reach and check the bucket. Sends nothing until `currentSession` runs. */
 export const openBucket = Effect.fnUntraced(function*({ bucket, client, domain, options = {} }: Settings) {
@@ -61,7 +64,7 @@ export const openBucket = Effect.fnUntraced(function*({ bucket, client, domain, 
     ({ nats }) => nats.isClosed()
   )
 
-  const readCheckedStatus = Effect.fnUntraced(function*(session: Session) {
+  const readCheckedStatus: ReadStatus = Effect.fnUntraced(function*(session: Session) {
     const server = session.nats.info
     const { streamInfo } = yield* send(() => session.kv.status())
     yield* session.checkReplicas(server, streamInfo)
