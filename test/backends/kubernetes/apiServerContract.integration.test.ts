@@ -2,6 +2,7 @@
  * The backend's assumptions about API servers, checked on the double that the other tests use and on a real server. A
  * newly created server still has its whole history, so the probe of 410 fails: restart your own after some writes.
  */
+import { Agent } from "@effect/platform-node/Undici"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Option, type Scope, Stream } from "effect"
 import { randomBytes } from "node:crypto"
@@ -33,6 +34,10 @@ const double: Effect.Effect<Server, never, Scope.Scope> = Effect.map(
   ({ url }) => ({ url, token: "strong-token", weakToken: "weak-token" })
 )
 
+// The backend uses HTTP/1.1 too. On HTTP/2, the server ends the shared connection after a probe with an unknown token.
+const http1: Json = { dispatcher: new Agent({ allowH2: false }) }
+const request = (url: string, init: RequestInit): Promise<Response> => fetch(url, { ...init, ...http1 })
+
 class Client {
   readonly server: Server
   readonly name = `probe-${randomBytes(6).toString("hex")}`
@@ -53,7 +58,7 @@ class Client {
       ...headers
     }
     return Effect.promise((signal) =>
-      fetch(url, { method, signal, headers: sent, ...(body === undefined ? {} : { body: JSON.stringify(body) }) })
+      request(url, { method, signal, headers: sent, ...(body === undefined ? {} : { body: JSON.stringify(body) }) })
     ).pipe(Effect.flatMap((response) =>
       Effect.map(Effect.promise(() => response.text()), (text): Answer => {
         let body: Json = text
@@ -110,7 +115,7 @@ class Client {
     const headers = { authorization: `Bearer ${this.server.token}` }
     return Effect.gen({ self: this }, function*() {
       const response = yield* Effect.promise((signal) =>
-        fetch(`${this.address(undefined)}?${parameters}`, { headers, signal })
+        request(`${this.address(undefined)}?${parameters}`, { headers, signal })
       )
       assert.strictEqual(response.status, 200)
       return yield* Stream.fromReadableStream({
