@@ -43,6 +43,10 @@ describe("a scheduled job in random histories", () => {
     assert.deepStrictEqual(simulateJob(536, jobMixes["jobs/deadly"]!, { core, records }).violations, [])
   })
 
+  it("an instance that starts just after a tick waits for the end of the previous tick's cooldown", () => {
+    assert.deepStrictEqual(simulateJob(16, jobMixes["jobs/long-cooldown-covered"]!, { core, records }).violations, [])
+  })
+
   it.each([34, 58, 77])("a missed tick runs only after a warning that it may, in the history of seed %i", (seed) => {
     const { history, violations } = simulateJob(seed, jobMixes["jobs/rejected-results"]!, { core, records })
     assert.deepStrictEqual(violations, [])
