@@ -23,8 +23,9 @@ export const onWorkerd = async (project: Project): Promise<void> => {
   project.write("worker.ts", worker)
   const bundle = await rolldown({ input: path.join(project.folder, "worker.ts"), platform: "browser" })
   await bundle.write({ file: path.join(project.folder, "worker.mjs"), format: "esm", codeSplitting: false })
-  const script = `import { Miniflare } from "${tools}/miniflare/dist/src/index.js"
-    const worker = new Miniflare({ modules: true, scriptPath: "worker.mjs", compatibilityDate: "2026-01-01" })
+  const script = `import { convertV4MiniflareOptions, Miniflare } from "${tools}/miniflare/dist/src/index.js"
+    const options = { modules: true, scriptPath: "worker.mjs", compatibilityDate: "2026-01-01", cf: false }
+    const worker = new Miniflare(convertV4MiniflareOptions(options))
     console.log(await (await worker.dispatchFetch("http://x")).text())
     await worker.dispose()`
   project.write("workers.mjs", script)
