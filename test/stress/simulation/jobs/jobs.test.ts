@@ -47,6 +47,10 @@ describe("a scheduled job in random histories", () => {
     assert.deepStrictEqual(simulateJob(16, jobMixes["jobs/long-cooldown-covered"]!, { core, records }).violations, [])
   })
 
+  it("a runner repeats the failed write of its end, although a standby has taken the lock", () => {
+    assert.deepStrictEqual(simulateJob(84, jobMixes["jobs/night-outage-at-the-end"]!, { core, records }).violations, [])
+  })
+
   it.each([34, 58, 77])("a missed tick runs only after a warning that it may, in the history of seed %i", (seed) => {
     const { history, violations } = simulateJob(seed, jobMixes["jobs/rejected-results"]!, { core, records })
     assert.deepStrictEqual(violations, [])
