@@ -9,7 +9,7 @@ import { cacheFolder } from "./cacheFolder.ts"
 // Without a handler, this signal opens Node's debugger.
 process.on("SIGUSR1", () => {})
 
-// Bun and Deno report a version of Node too, which can be older than the features that they have.
+// Check only Node itself. Bun and Deno also set `process.versions.node`, but that number does not say what they support.
 const { bun, deno, node } = process.versions
 if (bun === undefined && deno === undefined && Number.parseInt(node) < 26) {
   process.stderr.write(`effect-lock: needs Node 26 or newer, and this is ${process.version}\n`)

@@ -1,6 +1,6 @@
 /**
  * The packed package, installed in an empty project, on each runtime and backend of `matrix.ts`. Each combination gets
- * a new server. The Node of all other tests and Cloudflare's workerd get only a short check.
+ * a new server. Cloudflare's workerd gets only a short check, as does the Node that runs all other tests.
  */
 import { Effect } from "effect"
 import * as assert from "node:assert/strict"

@@ -31,7 +31,10 @@ export interface Session {
   checkedServerId: string | undefined
 }
 
-/** Names the stream's type through `@nats-io/kv`, which may have its own version of the package that declares it. */
+/**
+ * The type of `readCheckedStatus`. Without this annotation, the build fails (TS2883) if `@nats-io/kv` has a nested copy
+ * of `@nats-io/jetstream`, because the declaration file can't import `StreamInfo` from that copy.
+ */
 type ReadStatus = (session: Session) => Effect.Effect<KvStatus["streamInfo"], BackendReason>
 
 /** Loads the driver, and returns the means to reach and check the bucket. Sends nothing until `currentSession` runs. */
