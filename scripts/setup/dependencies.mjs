@@ -60,18 +60,17 @@ const matchesLockFile = (folder, withDev) => {
 }
 
 /**
- * Installs the packages of a folder that has a lock file. Returns whether any were missing.
+ * Installs the packages of a folder that has a lock file.
  *
  * @param {string} name The folder, absolute or relative to the repository.
  */
 export const installPackagesOf = (name, withDev = true) => {
   const folder = path.resolve(root, name)
-  if (matchesLockFile(folder, withDev)) return false
+  if (matchesLockFile(folder, withDev)) return
   log(`installing the dependencies${folder === root ? "" : ` of ${path.relative(root, folder)}`} (npm ci)`)
   // `npm pack --dry-run` passes that flag to each npm below it.
   const options = ["--dry-run=false", "--no-audit", "--no-fund", "--loglevel=error"]
   const npm = run("npm", ["ci", withDev ? "--include=dev" : "--omit=dev", ...options], undefined, folder)
   if (npm.error !== undefined) fail(`npm could not be run: ${npm.error.message}`)
   if (npm.status !== 0) fail("npm ci failed, see above. It needs the npm registry.")
-  return true
 }
