@@ -68,18 +68,13 @@ export const mongodbOptions = (address: Address): Effect.Effect<MongoDbOptions, 
     const hasPassword = Object.hasOwn(options, nameAsWritten("tlsCertificateKeyFilePassword"))
     const driverOption = (name: string) => text(address, nameAsWritten(name))
     const tls = driverOption("tls") ?? driverOption("ssl") ?? (scheme === "mongodb+srv" ? "true" : undefined)
-    if (tls === undefined) yield* refuseUnusedTlsOptions(address)
     const isVerified = tls === "true"
       && ["tlsInsecure", "tlsAllowInvalidCertificates"].every((name) => (driverOption(name) ?? "false") === "false")
       && driverOption("rejectUnauthorized") === undefined
     const pem = yield* pemOf(address, { ca: nameAsWritten("tlsCAFile"), cert, key: cert }, !hasPassword, isVerified)
-    // Without an explicit value, NODE_TLS_REJECT_UNAUTHORIZED could turn off the check that the URL asks for.
-    const asksForCheck = isVerified && (driverOption("tlsAllowInvalidHostnames") === "false"
-      || ["tlsCAFile", "tlsCRLFile", "servername"].some((name) => driverOption(name) !== undefined))
-    const settings = { ...asLazyArrays(pem), ...(asksForCheck && { rejectUnauthorized: true }) }
     return {
       url,
-      options: Object.keys(settings).length === 0 ? undefined : settings,
+      options: Object.keys(pem).length === 0 ? undefined : asLazyArrays(pem),
       collection: text(address, "collection")
     }
   })
@@ -118,18 +113,6 @@ export const azblobOptions = (address: Address): Effect.Effect<AzureBlobOptions,
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
-
-// MongoDB's driver does not turn TLS on because a URL names a certificate. It would send everything in plain text.
-const refuseUnusedTlsOptions = ({ options }: Address): Effect.Effect<void, Misconfigured> => {
-  const written = new Set(Object.keys(options).map((name) => name.toLowerCase()))
-  const name = mongodbTlsFiles.find((name) => written.has(name.toLowerCase()))
-  if (name === undefined) return Effect.void
-  const detail =
-    `mongodb: option ${name} does not turn TLS on. Add tls=true, or tls=false to connect without encryption`
-  return Effect.fail(new Misconfigured({ detail }))
-}
-
-const mongodbTlsFiles: ReadonlyArray<string> = ["tlsCAFile", "tlsCertificateKeyFile", "tlsCRLFile"]
 
 const nameOf = ({ hosts }: Address): string => hosts[0]?.host ?? ""
 

@@ -2,6 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { Lock, withLock } from "effect-lock"
+import * as MongoDbLock from "effect-lock/layers/MongoDb"
 import { connect, type Socket } from "node:net"
 import { TLSSocket } from "node:tls"
 import { certificateFor, filesOf } from "../../support/servers/certificate.ts"
@@ -76,6 +77,25 @@ describe.skipIf(!isInstalled("openssl"))("a TLS handshake", () => {
       const { message } = yield* Effect.flip(build(`tlsCAFile=${cert}`))
       assert.match(message, /Misconfigured: .*tlsCAFile does not turn TLS on. Add tls=true, or tls=false/)
       for (const tls of ["tls=true", "SSL=true", "tls=false"]) yield* build(`${tls}&tlsCAFile=${cert}`)
+    }))
+
+  it.live("needs tls in MongoDB's own layer too", () =>
+    Effect.gen(function*() {
+      const [{ cert }, port] = [yield* other, yield* closedPort]
+      const url = `mongodb://127.0.0.1:${port}/d`
+      const refused = [
+        { url: `${url}?tlsCAFile=${cert}` },
+        { url: `${url}?tlsCertificateKeyFile=${cert}` },
+        { url, options: { tlsCAFile: cert } },
+        { url, options: { ca: "a certificate" } }
+      ]
+      for (const settings of refused) {
+        const { message } = yield* Effect.flip(Layer.build(MongoDbLock.layer(settings)))
+        assert.match(message, /Misconfigured: option \w+ does not turn TLS on/)
+        for (const tls of [true, false]) {
+          yield* Layer.build(MongoDbLock.layer({ ...settings, options: { ...settings.options, tls } }))
+        }
+      }
     }))
 
   it.live("names no IP address", () =>

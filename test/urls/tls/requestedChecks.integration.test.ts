@@ -1,7 +1,11 @@
-/** A certificate check that a URL asks for is made, whatever the environment says. */
+/** A certificate check that a URL or a layer's options ask for is made, whatever the environment says. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { Lock } from "effect-lock"
+import * as MongoDbLock from "effect-lock/layers/MongoDb"
+import * as RedisLock from "effect-lock/layers/Redis"
+import * as RedlockLock from "effect-lock/layers/Redlock"
+import { readFileSync } from "node:fs"
 import { certificateFor, filesOf } from "../../support/servers/certificate.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
@@ -35,12 +39,18 @@ const outcomeOf = Effect.fnUntraced(function*(url: string, variables: Record<str
     .replace("CONFIG", kubeconfigFor(host, file, withFiles(cluster)))
   // MongoDB's driver keeps trying, so its error arrives only when the operation times out.
   const timeouts = url.startsWith("mongodb") ? "" : "&ttl=5m&operationTimeout=1m"
-  const refusal = Effect.map(firstReport(filled + timeouts, Lock.inspect("k")), (report) => {
+  return yield* outcomeAt(servers, filled + timeouts)
+})
+
+type Locks = Parameters<typeof firstReport>[0]
+
+const outcomeAt = (servers: ReadonlyArray<{ readonly awaitData: Effect.Effect<void> }>, locks: Locks) => {
+  const refusal = Effect.map(firstReport(locks, Lock.inspect("k")), (report) => {
     if (report.includes("its certificate is not trusted")) return "untrusted"
     return report.includes("its certificate does not match") ? "wrong name" : report
   })
-  return yield* Effect.race(refusal, Effect.as(Effect.raceAll(servers.map(({ awaitData }) => awaitData)), "connects"))
-})
+  return Effect.race(refusal, Effect.as(Effect.raceAll(servers.map(({ awaitData }) => awaitData)), "connects"))
+}
 
 describe.skipIf(!isInstalled("openssl"))("with NODE_TLS_REJECT_UNAUTHORIZED=0", () => {
   const unchecked = { NODE_TLS_REJECT_UNAUTHORIZED: "0" }
@@ -89,6 +99,62 @@ describe.skipIf(!isInstalled("openssl"))("with NODE_TLS_REJECT_UNAUTHORIZED=0", 
     it.live(`${url}: ${expected}`, () =>
       Effect.map(outcomeOf(url, unchecked), (outcome) => assert.strictEqual(outcome, expected)))
   }
+
+  const host = "127.0.0.1"
+  const defaults = { ttl: "5 minutes", operationTimeout: "1 minute" } as const
+  const redisWith = (port: number, tls: object) => RedisLock.layer({ options: { host, port, tls }, defaults })
+  const layers: Record<string, (ports: ReadonlyArray<number>, ca: Buffer, file: string) => Locks> = {
+    "Redis's tls": ([port], ca) => redisWith(port!, { ca }),
+    "Redis's frozen tls": ([port], ca) => redisWith(port!, Object.freeze({ ca })),
+    "a getter in Redis's tls": ([port], ca) =>
+      redisWith(port!, {
+        get ca() {
+          return ca
+        }
+      }),
+    "Redis's sentinelTLS": ([port], ca) =>
+      RedisLock.layer({ options: { name: "m", sentinels: [{ host, port: port! }], sentinelTLS: { ca } }, defaults }),
+    "the tls of Redlock's nodes": (ports, ca) =>
+      RedlockLock.layer({
+        nodes: ports.map((port) => ({ options: { host, port, tls: { ca } } })),
+        perNodeTimeout: "20 seconds",
+        defaults
+      }),
+    "MongoDB's url": ([port], _, file) =>
+      MongoDbLock.layer({ url: `mongodb://${host}:${port}/d?tls=true&tlsCAFile=${file}` }),
+    "MongoDB's options": ([port], ca) =>
+      MongoDbLock.layer({ url: `mongodb://${host}:${port}/d`, options: { tls: true, ca } })
+  }
+  const outcomeOfLayer = Effect.fnUntraced(function*(open: (typeof layers)[string], named: typeof own) {
+    const [{ certificate }, { file }] = [yield* own, yield* named]
+    const servers = yield* Effect.replicateEffect(tlsServer("", certificate), 3)
+    yield* withVariables(unchecked)
+    return yield* outcomeAt(servers, open(servers.map(({ port }) => port), readFileSync(file), file))
+  })
+  for (const [name, open] of Object.entries(layers)) {
+    it.live(`a layer checks the CA in ${name}`, () =>
+      Effect.gen(function*() {
+        assert.strictEqual(yield* outcomeOfLayer(open, other), "untrusted")
+        assert.strictEqual(yield* outcomeOfLayer(open, own), "connects")
+      }))
+  }
+
+  it.live("Redis's tls can leave the check out, or turn it off", () =>
+    Effect.gen(function*() {
+      assert.strictEqual(yield* outcomeOfLayer(([port]) => redisWith(port!, { ca: undefined }), other), "connects")
+      const off = yield* outcomeOfLayer(([port], ca) => redisWith(port!, { ca, rejectUnauthorized: false }), other)
+      assert.strictEqual(off, "connects")
+    }))
+
+  it.live("Redis's tls can get another CA after the layer is built", () =>
+    Effect.gen(function*() {
+      const { file } = yield* own
+      const rotating: (typeof layers)[string] = ([port], ca) => {
+        const tls = { ca }
+        return Layer.tap(redisWith(port!, tls), () => Effect.sync(() => tls.ca = readFileSync(file)))
+      }
+      assert.strictEqual(yield* outcomeOfLayer(rotating, other), "connects")
+    }))
 
   const clusters: ReadonlyArray<readonly [cluster: object, Outcome]> = [
     [{}, "connects"],

@@ -1,5 +1,5 @@
 /** A server that speaks only the TLS handshake of each scheme, and what a client reports about it. */
-import { Effect, Logger, Redacted } from "effect"
+import { Effect, type Layer, Logger, Redacted } from "effect"
 import { Lock, type LockBackend } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { writeFileSync } from "node:fs"
@@ -36,13 +36,13 @@ export const tlsServer = Effect.fnUntraced(function*(url: string, certificate: C
 
 /** What a caller hears first: its error, or a line in the log. */
 export const firstReport = (
-  url: string,
+  locks: string | Layer.Layer<LockBackend, { readonly message: string }>,
   call: Effect.Effect<unknown, { readonly message: string }, LockBackend> = Lock.guard(Effect.void, "k")
 ) =>
   Effect.gen(function*() {
     const { promise, resolve } = Promise.withResolvers<string>()
     yield* call.pipe(
-      Effect.provide(layerOf(url)),
+      Effect.provide(typeof locks === "string" ? layerOf(locks) : locks),
       Effect.catch(({ message }) => Effect.sync(() => resolve(message))),
       Effect.provide(Logger.layer([Logger.make(({ message }) => resolve(String(message)))])),
       Effect.forkScoped

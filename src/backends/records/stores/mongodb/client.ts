@@ -11,6 +11,7 @@ import { misconfigured } from "../../../support/options/layerOptions.ts"
 import * as Requests from "../../clients/requests.ts"
 import * as StoreLayer from "../../clients/storeLayer.ts"
 import { refusedOption } from "./connectionString.ts"
+import { hasUnenforcedCheck, unusedCertificate } from "./tls.ts"
 
 /** The options that this file needs. `layers/MongoDb.ts` documents and checks them. */
 export interface Settings {
@@ -47,10 +48,17 @@ export const connect = Effect.fnUntraced(function*({ connections = 0, options: u
         : `the driver refuses the URL's option ${option}, or its value; allowed: those of a MongoDB connection string`
     )
   }
-  return yield* Effect.acquireRelease(
-    Effect.catch(Effect.suspend(() => Effect.fromResult(construct(url))), refuse),
-    close
-  )
+  const asWritten = yield* Effect.catch(Effect.fromResult(construct(url)), refuse)
+  const unused = unusedCertificate(asWritten.options)
+  if (unused !== undefined) {
+    return yield* misconfigured(
+      `option ${unused} does not turn TLS on. Add tls=true, or tls=false to connect without encryption`
+    )
+  }
+  const client = hasUnenforcedCheck(asWritten.options)
+    ? new MongoClient(url, { ...options, rejectUnauthorized: true })
+    : asWritten
+  return yield* Effect.acquireRelease(Effect.succeed(client), close)
 })
 
 /**
