@@ -96,6 +96,8 @@ describe.skipIf(!isInstalled("openssl"))("a TLS handshake", () => {
           yield* Layer.build(MongoDbLock.layer({ ...settings, options: { ...settings.options, tls } }))
         }
       }
+      const unset = [{ tlsCAFile: "" }, { ca: "" }, { ca: [] }]
+      for (const options of unset) yield* Layer.build(MongoDbLock.layer({ url, options }))
     }))
 
   it.live("names no IP address", () =>

@@ -141,7 +141,9 @@ describe.skipIf(!isInstalled("openssl"))("with NODE_TLS_REJECT_UNAUTHORIZED=0", 
 
   it.live("Redis's tls can leave the check out, or turn it off", () =>
     Effect.gen(function*() {
-      assert.strictEqual(yield* outcomeOfLayer(([port]) => redisWith(port!, { ca: undefined }), other), "connects")
+      for (const ca of [undefined, null, "", []]) {
+        assert.strictEqual(yield* outcomeOfLayer(([port]) => redisWith(port!, { ca }), other), "connects")
+      }
       const off = yield* outcomeOfLayer(([port], ca) => redisWith(port!, { ca, rejectUnauthorized: false }), other)
       assert.strictEqual(off, "connects")
     }))

@@ -10,13 +10,16 @@ export const requestedCheck = (
 ): { readonly rejectUnauthorized?: true } =>
   tls.ca === undefined && tls.servername === undefined ? {} : { rejectUnauthorized: true }
 
+/** Whether a driver's option names a certificate. Programs pass `""`, `null` or `[]` if their own setting is unset. */
+export const isNamed = (option: unknown): boolean => Array.isArray(option) ? option.length > 0 : Boolean(option)
+
 /**
  * Requires the check if a driver's `tls` options name a CA, and don't decide it themselves. The result is a view of
  * `tls`, because the user may rotate its certificates. No getter is called before the driver connects.
  */
 export const withRequestedCheck = (tls: ConnectionOptions): ConnectionOptions => {
   const ca = Object.getOwnPropertyDescriptor(tls, "ca")
-  if ((ca?.get ?? ca?.value) === undefined || Object.hasOwn(tls, "rejectUnauthorized")) return tls
+  if (!isNamed(ca?.get ?? ca?.value) || Object.hasOwn(tls, "rejectUnauthorized")) return tls
   const check = { rejectUnauthorized: true }
   const ownerOf = (name: PropertyKey): object => Object.hasOwn(check, name) ? check : tls
   // A frozen `tls` as the target would forbid the additional key.

@@ -4,17 +4,18 @@
  * or `cert`.
  */
 import type { MongoOptions } from "mongodb"
+import { isNamed } from "../../../support/connection/certificateCheck.ts"
 
 /** An option that names a certificate although TLS is neither on nor off. The driver would then send plain text. */
 export const unusedCertificate = (parsed: MongoOptions): string | undefined =>
-  parsed.tls === undefined ? [...trusted, ...presented].find((name) => parsed[name] !== undefined) : undefined
+  parsed.tls === undefined ? [...trusted, ...presented].find((name) => isNamed(parsed[name])) : undefined
 
 /** Whether the options ask for a certificate check that `NODE_TLS_REJECT_UNAUTHORIZED=0` could turn off. */
 export const hasUnenforcedCheck = (parsed: MongoOptions): boolean => {
   if (parsed.tls !== true || parsed.rejectUnauthorized !== undefined) return false
   // This is the only trace of `tlsAllowInvalidHostnames=false`.
   const asksForName = Object.hasOwn(parsed, "checkServerIdentity") && parsed.checkServerIdentity === undefined
-  return asksForName || parsed.servername !== undefined || trusted.some((name) => parsed[name] !== undefined)
+  return asksForName || isNamed(parsed.servername) || trusted.some((name) => isNamed(parsed[name]))
 }
 
 // -----------------------------------------------------------------------------
