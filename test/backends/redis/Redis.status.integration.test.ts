@@ -127,7 +127,9 @@ describe.skipIf(!isInstalled("redis-server"))("the status on Redis", { concurren
       yield* call("CLUSTER", "ADDSLOTS", ...slots(0, 16_383))
       yield* until("it is up", Effect.map(call("CLUSTER", "INFO"), (info) => /cluster_state:ok/.test(String(info))))
       const client = yield* Effect.acquireRelease(
-        Effect.sync(() => new Cluster([{ port, host: "127.0.0.1" }]).on("error", () => {})),
+        Effect.sync(() =>
+          new Cluster([{ port, host: "127.0.0.1" }], { slotsRefreshTimeout: 60_000 }).on("error", () => {})
+        ),
         (client) => Effect.sync(() => client.disconnect())
       )
       const locks = operations(yield* Redis.make({ client, defaults: { ttl, operationTimeout: budget } }), { budget })

@@ -119,7 +119,12 @@ const redisOnCluster = Effect.gen(function*() {
     read: Effect.map(Effect.all(masters.map(({ read }) => read)), (all) => all.flat()),
     write: (stored) =>
       Effect.acquireUseRelease(
-        Effect.sync(() => new Cluster([{ host: "127.0.0.1", port: nodes[0]!.port }]).on("error", () => {})),
+        Effect.sync(() =>
+          new Cluster([{ host: "127.0.0.1", port: nodes[0]!.port }], { slotsRefreshTimeout: 60_000 }).on(
+            "error",
+            () => {}
+          )
+        ),
         (driver) => Effect.promise(() => send(driver, stored)),
         (driver) => Effect.sync(() => driver.disconnect())
       )
