@@ -5,7 +5,8 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { MongoClient, MongoClientOptions } from "mongodb"
 import { withoutUndefined } from "../../../../internal/common/options/withoutUndefined.ts"
-import type { BackendReason } from "../../../../LockError.ts"
+import type { BackendReason, Misconfigured } from "../../../../LockError.ts"
+import { unsupportedVersion } from "../../../support/drivers/load.ts"
 import { mongodb } from "../../../support/drivers/mongodb.ts"
 import { misconfigured } from "../../../support/options/layerOptions.ts"
 import * as Requests from "../../clients/requests.ts"
@@ -49,6 +50,7 @@ export const connect = Effect.fnUntraced(function*({ connections = 0, options: u
     )
   }
   const asWritten = yield* Effect.catch(Effect.fromResult(construct(url)), refuse)
+  yield* refuseOldDriver(asWritten)
   const unused = unusedCertificate(asWritten.options)
   if (unused !== undefined) {
     return yield* misconfigured(
@@ -60,6 +62,10 @@ export const connect = Effect.fnUntraced(function*({ connections = 0, options: u
     : asWritten
   return yield* Effect.acquireRelease(Effect.succeed(client), close)
 })
+
+/** Fails for a client of a driver before version 4. Only those have `isConnected`. */
+export const refuseOldDriver = (client: MongoClient): Effect.Effect<void, Misconfigured> =>
+  "isConnected" in client ? unsupportedVersion("mongodb", "does not connect on first use") : Effect.void
 
 /**
  * Returns a function that connects the client, or joins the attempt in progress. Before driver 5.2, overlapping calls of

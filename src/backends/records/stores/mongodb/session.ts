@@ -10,7 +10,6 @@ import * as Effect from "effect/Effect"
 import * as ScopedRef from "effect/ScopedRef"
 import type { MongoClient } from "mongodb"
 import type { BackendReason } from "../../../../LockError.ts"
-import { unsupportedVersion } from "../../../support/drivers/load.ts"
 import * as Client from "./client.ts"
 import * as Topology from "./topology.ts"
 
@@ -51,8 +50,7 @@ export const make = Effect.fnUntraced(function*(settings: Settings) {
 
 const open = Effect.fnUntraced(function*(settings: Settings) {
   const client = settings.client ?? (yield* Client.connect(settings))
-  // Only drivers before version 4 have `isConnected`.
-  if ("isConnected" in client) return yield* unsupportedVersion("mongodb", "does not connect on first use")
+  if (settings.client !== undefined) yield* Client.refuseOldDriver(client)
   const isOwn = settings.client === undefined
   const causeByHeartbeats = yield* Client.watchHeartbeats(client)
   const topology = isOwn ? yield* Topology.watch(client) : undefined
