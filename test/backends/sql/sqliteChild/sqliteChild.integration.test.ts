@@ -252,7 +252,7 @@ describe("a process that may not start the SQLite child", () => {
     Effect.gen(function*() {
       const file = yield* newFile
       const sandbox = ["--permission", "--allow-fs-read=*", "--allow-fs-write=*"]
-      const advice = /Misconfigured: .* start node with (--\S+) and (--[\w-]+)\./
+      const advice = /Misconfigured: .* start node with (--\S+) and (--[\w-]+)$/m
       const [, ...flags] = advice.exec(yield* outputOf(file, attempt, sandbox))!
       for (const flag of flags) assert.match(yield* outputOf(file, attempt, [...sandbox, flag]), advice)
       assert.strictEqual(yield* outputOf(file, attempt, [...sandbox, ...flags]), "ran")
