@@ -10,19 +10,19 @@ export const requestedCheck = (
 ): { readonly rejectUnauthorized?: true } =>
   tls.ca === undefined && tls.servername === undefined ? {} : { rejectUnauthorized: true }
 
-/** Whether a driver's option names a certificate. Programs pass `""`, `null` or `[]` if their own setting is unset. */
+/** Whether a TLS option has a value. `""`, `null` and `[]` count as unset, as in `ca: process.env.CA ?? ""`. */
 export const isNamed = (option: unknown): boolean => Array.isArray(option) ? option.length > 0 : Boolean(option)
 
 /**
- * Requires the check if a driver's `tls` options name a CA, and don't decide it themselves. The result is a view of
- * `tls`, because the user may rotate its certificates. No getter is called before the driver connects.
+ * Adds `rejectUnauthorized: true` to a driver's `tls` options, if they have a `ca` and no `rejectUnauthorized`. Returns a
+ * proxy instead of a copy, so that the driver sees a certificate that the user rotates later. Calls no getter of `tls`.
  */
 export const withRequestedCheck = (tls: ConnectionOptions): ConnectionOptions => {
   const ca = Object.getOwnPropertyDescriptor(tls, "ca")
   if (!isNamed(ca?.get ?? ca?.value) || Object.hasOwn(tls, "rejectUnauthorized")) return tls
   const check = { rejectUnauthorized: true }
   const ownerOf = (name: PropertyKey): object => Object.hasOwn(check, name) ? check : tls
-  // A frozen `tls` as the target would forbid the additional key.
+  // The proxy's target is an empty object, because a proxy of a frozen `tls` could not add `rejectUnauthorized`.
   return new Proxy(
     {},
     {

@@ -63,7 +63,7 @@ export const connect = Effect.fnUntraced(function*({ connections = 0, options: u
   return yield* Effect.acquireRelease(Effect.succeed(client), close)
 })
 
-/** Fails for a client of a driver before version 4. Only those have `isConnected`. */
+/** Fails if the `mongodb` package is older than version 4, which removed the client's method `isConnected`. */
 export const refuseOldDriver = (client: MongoClient): Effect.Effect<void, Misconfigured> =>
   "isConnected" in client ? unsupportedVersion("mongodb", "does not connect on first use") : Effect.void
 

@@ -1,19 +1,22 @@
 /**
- * Finds what a client's TLS options ask for, and the driver would not do. These functions take the options as the driver
- * has parsed them, which unites the URL's and the user's, in any spelling. Driver 5 replaces a file's option with `ca`
- * or `cert`.
+ * Detects TLS options that the MongoDB driver would leave without effect. The functions take `client.options`, in which
+ * the driver has merged the URL's options with the user's. Driver 5 stores `tlsCAFile` there as `ca`, and
+ * `tlsCertificateKeyFile` as `cert`.
  */
 import type { MongoOptions } from "mongodb"
 import { isNamed } from "../../../support/connection/certificateCheck.ts"
 
-/** An option that names a certificate although TLS is neither on nor off. The driver would then send plain text. */
+/**
+ * Returns the name of a certificate option that is set although `tls` is not. The driver would ignore that certificate,
+ * and connect without encryption.
+ */
 export const unusedCertificate = (parsed: MongoOptions): string | undefined =>
   parsed.tls === undefined ? [...trusted, ...presented].find((name) => isNamed(parsed[name])) : undefined
 
 /** Whether the options ask for a certificate check that `NODE_TLS_REJECT_UNAUTHORIZED=0` could turn off. */
 export const hasUnenforcedCheck = (parsed: MongoOptions): boolean => {
   if (parsed.tls !== true || parsed.rejectUnauthorized !== undefined) return false
-  // This is the only trace of `tlsAllowInvalidHostnames=false`.
+  // The driver parses `tlsAllowInvalidHostnames=false` into `checkServerIdentity: undefined`, and drops the option.
   const asksForName = Object.hasOwn(parsed, "checkServerIdentity") && parsed.checkServerIdentity === undefined
   return asksForName || isNamed(parsed.servername) || trusted.some((name) => isNamed(parsed[name]))
 }
