@@ -15,7 +15,8 @@ export type HolderReader = (key: string) => Effect.Effect<Holder | undefined, Ca
 
 /** Makes a reader that limits its requests in flight. Concurrent reads share a request if the backend allows that. */
 export const holderReaderOf = (backendState: BackendState): HolderReader => {
-  const requests = Semaphore.makeUnsafe(maxConcurrentRequests)
+  const isPipelined = backendState.backend.connections === undefined
+  const requests = Semaphore.makeUnsafe(isPipelined ? maxPipelinedRequests : maxConcurrentRequests)
   const inspectMany = inspectorsOfMany.get(backendState.backend.inspect)
   if (inspectMany === undefined) return (key) => requests.withPermit(holderOf(backendState, key))
 
@@ -36,6 +37,8 @@ export const holderReaderOf = (backendState: BackendState): HolderReader => {
 // -----------------------------------------------------------------------------
 
 const maxConcurrentRequests = 32
+/** A backend without a connection limit pipelines its requests, so each further one costs little. */
+const maxPipelinedRequests = 256
 
 interface Read extends Request.Request<Holder | undefined, CallError> {
   readonly key: string
