@@ -1,5 +1,5 @@
 /**
- * Sends the attempts, or the releases, that the core has marked as `together` in one statement and one commit.
+ * Sends the attempts, releases or reads that the core has marked as `together` in one statement and one commit.
  *
  * These statements serve only a lock that is simply free or held, and skip a row that a transaction has locked. The core
  * sends every other request again alone. Each row is written under the conditions of a single statement, so a late or
@@ -25,10 +25,10 @@ export const shareReleases = (send: Send, namespace: string, statement: string):
   share((members) => sendAll(send, namespace, statement, members))
 
 /**
- * Makes the shared statement for attempts. The reply `silent` means that the statement got no answer although the
- * server is up, and that it may still take effect. One dead connection would otherwise fail every caller that can't wait.
+ * Makes a shared statement for attempts or reads. The reply `silent` means that it got no answer although the server is
+ * up, and that it may still take effect. One dead connection would otherwise fail every caller that can't wait.
  */
-export const shareAttempts = (send: Send, namespace: string, statement: string): Join<Row | undefined | "silent"> =>
+export const shareWithProbe = (send: Send, namespace: string, statement: string): Join<Row | undefined | "silent"> =>
   share<Row | undefined | "silent">((members) => {
     const budget = Math.min(...members.map(({ budget }) => Duration.toMillis(budget)))
     const ping = Effect.suspend(() => abandonable(Effect.catch(send("SELECT 1", []), () => Effect.never)))

@@ -335,7 +335,7 @@ const send = (
   const timed = callWithTimeout(client, call, operation)
   // A retry that no caller awaits gets the same low priority as a waiter's polling.
   const retry = isAwaited ? undefined : "poll"
-  const sent = client.sendQueueOf(call.key)?.submit(call, { timer, retry }, Infinity, timed) ?? timed
+  const sent = client.sendQueueOf(call.key)?.submit(call, { timer, retry }, Infinity, () => timed) ?? timed
   return Effect.flatMap(sent, ({ hasStartedCooldown }) => {
     release.cooldownEndsAt = undefined
     release.minCooldown = 0

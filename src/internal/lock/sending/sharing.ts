@@ -2,12 +2,16 @@
  * Keeps requests that many callers share (`sendsTogether`) from making the process too busy to renew its leases.
  *
  * A renewal takes several turns of the event loop, and one reply would start the work of all its callers in one turn.
- * So those callers resume one in each turn. Work that computes only after an `await` escapes that pace, but delays the
- * replies to later attempts. So after a late reply, attempts are sent alone, until timely replies raise the limit again.
+ * So those callers resume in turns, and first attempts wait for them. Work that computes only after an `await` escapes
+ * that pace, but delays the replies to later attempts. So after a late reply, attempts are sent alone, until timely
+ * replies raise the limit again.
  */
+import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
+import { monotonicOf } from "../../../Lease.ts"
+import { minWindowSize } from "./attemptWindow.ts"
 
-/** How many attempts, or how many releases, share one request at most. */
+/** How many operations share one request at most. */
 export const maxShared = 32
 
 /** The shared requests of one send queue. Times are milliseconds. */
@@ -17,8 +21,18 @@ export class Sharing {
   private maxJoined = maxShared
   /** The lowest latency since the queue was last idle. */
   private minLatency = Infinity
-  /** For each caller that has its reply, the function that schedules its turn. Only the first has been called. */
-  private readonly turns: Array<() => void> = []
+  /** The callers that have their reply. Only the first has scheduled its turn. */
+  private readonly turns: Array<{ readonly schedule: () => void; readonly resume: () => void }> = []
+  private callersPerTurn = 1
+  /** No more than the first attempts that could be in flight without sharing. */
+  private readonly maxCallersPerTurn: number
+  private readonly onResumed: () => void
+
+  /** `onResumed` is called whenever the last of the callers with a reply has had its turn. */
+  constructor(connections: number, onResumed: () => void) {
+    this.maxCallersPerTurn = Math.min(connections, minWindowSize)
+    this.onResumed = onResumed
+  }
 
   /** How many attempts may share the next request. */
   get maxAttempts(): number {
@@ -30,18 +44,28 @@ export class Sharing {
     return this.turns.length > 0
   }
 
-  /** Waits for a turn of the event loop in which no other caller resumes. Run it uninterruptibly. */
+  /** Waits for a turn of the event loop in which few other callers resume, or none. Run it uninterruptibly. */
   readonly awaitTurn: Effect.Effect<void> = Effect.withFiber((fiber) =>
     Effect.callback<void>((resume) => {
-      const takeTurn = () => {
-        this.turns.shift()
-        this.turns[0]?.()
-        resume(Effect.void)
+      const schedule = () => {
+        const clock = fiber.getRef(Clock.Clock)
+        const since = monotonicOf(clock)
+        fiber.currentDispatcher.scheduleTask(() => this.takeTurn(monotonicOf(clock) - since), 0)
       }
-      const schedule = () => fiber.currentDispatcher.scheduleTask(takeTurn, 0)
-      if (this.turns.push(schedule) === 1) schedule()
+      if (this.turns.push({ schedule, resume: () => resume(Effect.void) }) === 1) schedule()
     })
   )
+
+  // If other code makes each turn long, one caller in each would be far slower than requests of their own. So resume two
+  // for each millisecond of the last turn, but fewer if the callers themselves may have made it too long.
+  private takeTurn(lastTurn: number): void {
+    const affordable = this.callersPerTurn * maxTurnMillis / lastTurn
+    this.callersPerTurn = Math.max(Math.floor(Math.min(2 * lastTurn, affordable, this.maxCallersPerTurn)), 1)
+    const callers = this.turns.splice(0, this.callersPerTurn)
+    this.turns[0]?.schedule()
+    for (const { resume } of callers) resume()
+    if (!this.isResuming) this.onResumed()
+  }
 
   /** Adjusts the limit to the time from an attempt's request until its last caller resumed. */
   onAnswered(latency: number): void {
@@ -77,3 +101,6 @@ export const isRetriedAlone = (millis: number, budget: number): boolean => milli
 
 /** A reply counts as late if it takes this much longer than two of the quickest round trips. */
 const maxDelay = 50
+
+/** The milliseconds that a turn of the event loop may take before fewer callers resume in the next. */
+const maxTurnMillis = 100

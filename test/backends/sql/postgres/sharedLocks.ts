@@ -11,10 +11,12 @@ export const all = { concurrency: "unbounded" } as const
 export const keysOf = (count: number, prefix = "k"): ReadonlyArray<string> =>
   Array.from({ length: count }, (_, n) => `${prefix}${1000 + n}`)
 
-export type Kind = "attempts" | "releases" | "other"
+export type Kind = "attempts" | "releases" | "reads" | "other"
 
-const kindOf = (text: string): Kind =>
-  !text.includes("jsonb_each") ? "other" : text.startsWith("WITH made") ? "attempts" : "releases"
+const kindOf = (text: string): Kind => {
+  if (!text.includes("jsonb_each")) return "other"
+  return text.startsWith("WITH made") ? "attempts" : text.startsWith("SELECT") ? "reads" : "releases"
+}
 
 /** A process with two connections, as from a URL, and a rival process on the same table. */
 export const sharedLocks = Effect.fnUntraced(function*(database: Database["database"], options?: Sql.Options) {
