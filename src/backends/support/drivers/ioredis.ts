@@ -17,5 +17,8 @@ export const ioredis: Driver<typeof Ioredis> = Effect.filterOrFail(
   () => tooOld("ioredis")
 )
 
-/** Whether a client lacks the command `msetex`, which ioredis 5.11 added. */
+/**
+ * Whether a client lacks the command `msetex`, which ioredis 5.11 added. A client does not show its version. This misses
+ * ioredis 5.7 and older if they were installed with a newer `@ioredis/commands`, which later versions pin.
+ */
 export const isOldIoredis = (client: object): boolean => !("msetex" in client)
