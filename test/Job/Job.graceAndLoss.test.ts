@@ -25,7 +25,9 @@ type JobLayer = ReturnType<typeof endlessJob>["layer"]
 
 const forms = {
   "a layer": (job: JobLayer) => Layer.launch(Layer.provide(job, Layer.effectDiscard(withLock("outer")))),
-  "a plain scope": (job: JobLayer) => Effect.scoped(Effect.andThen(withLock("outer"), Layer.launch(job)))
+  "a plain scope": (job: JobLayer) => Effect.scoped(Effect.andThen(withLock("outer"), Layer.launch(job))),
+  "a race with lease.lost": (job: JobLayer) =>
+    Effect.scoped(Effect.flatMap(withLock("outer"), ({ lost }) => Effect.raceFirst(Layer.launch(job), lost)))
 }
 
 for (const [name, form] of Object.entries(forms)) {
