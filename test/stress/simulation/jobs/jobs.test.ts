@@ -51,6 +51,10 @@ describe("a scheduled job in random histories", () => {
     assert.deepStrictEqual(simulateJob(84, jobMixes["jobs/night-outage-at-the-end"]!, { core, records }).violations, [])
   })
 
+  it("a crashed tick is reported, although the first instance that takes the next tick stops before its start", () => {
+    assert.deepStrictEqual(simulateJob(36, jobMixes["jobs/inner-locks-covered"]!, { core, records }).violations, [])
+  })
+
   it.each([34, 58, 77])("a missed tick runs only after a warning that it may, in the history of seed %i", (seed) => {
     const { history, violations } = simulateJob(seed, jobMixes["jobs/rejected-results"]!, { core, records })
     assert.deepStrictEqual(violations, [])
