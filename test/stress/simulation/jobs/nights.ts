@@ -70,9 +70,10 @@ export class Night {
     const details = {
       "no tick is lost": this.mustFinish && !runs.some(isFinished) ? `${runs.length} starts` : undefined,
       "a finished tick does not begin again": this.findRepeat()?.instance.name,
-      "runs do not overlap": runs.find((run, nth) =>
-        run.begunAt < this.rolledBackAt && run.begunAt < (nth === 0 ? 0 : runs[nth - 1]!.end?.at ?? Infinity)
-      )?.instance.name
+      "runs do not overlap": runs.find((run, nth) => {
+        const { end, idleSince = Infinity } = runs[nth - 1] ?? { idleSince: 0 }
+        return run.begunAt < Math.min(this.rolledBackAt, idleSince, end?.at ?? Infinity)
+      })?.instance.name
     }
     return Object.entries(details).flatMap(([oracle, detail]) => detail === undefined ? [] : [{ oracle, detail }])
   }
