@@ -71,7 +71,8 @@ export class Night {
       "no tick is lost": this.mustFinish && !runs.some(isFinished) ? `${runs.length} starts` : undefined,
       "a finished tick does not begin again": this.findRepeat()?.instance.name,
       "runs do not overlap": runs.find((run, nth) => {
-        const { end, idleSince = Infinity } = runs[nth - 1] ?? { idleSince: 0 }
+        if (nth === 0) return false
+        const { end, idleSince = Infinity } = runs[nth - 1]!
         return run.begunAt < Math.min(this.rolledBackAt, idleSince, end?.at ?? Infinity)
       })?.instance.name
     }
