@@ -81,9 +81,10 @@ describe.skipIf(!isInstalled("redis-server"))("a lost lock on Redis", { concurre
           "echo $EFFECT_LOCK_OWNER_ID; trap : TERM; writer & wait; sleep 0.2; echo exits >> journal"
         )
         const first = yield* effectLock(["run", "--url", relay.url, "--ttl", "20s", "a", "--", "./job.sh"], options)
-        yield* until("the child writes", () => journal().length > 0)
+        // The journal can show a line before this process has read the owner id from the pipe.
+        yield* until("the child writes", () => journal().length > 0 && first.stdout().endsWith("\n"))
         if (when === "in an outage") relay.set({ withholdRequests: true })
-        else yield* run(["break", "--url", server.url, "a", first.stdout().trim()])
+        else assert.strictEqual((yield* run(["break", "--url", server.url, "a", first.stdout().trim()])).code, 0)
         assert.strictEqual(yield* first.ended, 79)
         assert.deepStrictEqual(journal().filter((line) => line !== "write"), ["exits", "stopped"])
       })
