@@ -85,6 +85,9 @@ describe.skipIf(!isInstalled("redis-server")).each([3, 5])("repairs on %i master
     Effect.gen(function*() {
       const all = yield* masters(count)
       const locks = operations(yield* backendOn(all))
+      // Connect first: a master that is still connecting at the release is never asked, so its cooldown is not seen.
+      yield* grantOnAll(all, locks, "earlier")
+      yield* allFree(all, locks.release("earlier"))
       for (const { client } of all.slice(majority)) {
         const cooldown = `1|closed%3Apause|1|1|${Math.floor(Date.now() / 1000) - 60}.0|d|{}`
         yield* Effect.promise(() => client.set(lockName, cooldown, "PX", 3_600_000))
