@@ -128,10 +128,10 @@ const slowMasters = { perNodeTimeout: "1 minute" } as const
 const slowCalls = { ttl, operationTimeout: "1 minute" } as const
 
 describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
-  it.effect("an attempt with a majority succeeds although one master is down, and its release leaves no lock", () =>
+  it.live("an attempt with a majority succeeds although one master is down, and its release leaves no lock", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const locks = operations(yield* backendOn(all))
+      const locks = operations(yield* backendOn(all, slowMasters))
       yield* grantOnAll(all, locks, "a", "before")
       yield* locks.release("a", undefined, { key: "before" })
       yield* all[1]!.kill
@@ -271,10 +271,10 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.isTrue(degraded === undefined || degraded.includes("maxmemory"))
     }))
 
-  it.effect("a caller that does not wait gets the lock although all connections have just closed", () =>
+  it.live("a caller that does not wait gets the lock although all connections have just closed", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const locks = operations(yield* backendOn(all))
+      const locks = operations(yield* backendOn(all, slowMasters))
       const once = (ownerId: string) => locks.tryAcquire(ownerId, { willWait: false })
       const { handle } = yield* grantOnAll(all, locks, "a")
       yield* locks.release("a", handle)

@@ -84,7 +84,10 @@ export const allHold = <E>(of: ReadonlyArray<Master>, ownerId: string, renewal: 
     Effect.map(Effect.andThen(renewal, locksOn(of)), (all) => all.every((locks) => locks.includes(ownerId)))
   )
 
-/** A grant on all these masters, so the backend has a connection to each. */
+/**
+ * A grant on all these masters, so the backend has a connection to each. It needs the real clock, because the repair
+ * of a master that has refused a late vote begins with a pause.
+ */
 export const grantOnAll = (of: ReadonlyArray<Master>, locks: Operations, ownerId: string, key = "k") =>
   Effect.gen(function*() {
     const granted = yield* locks.acquire(ownerId, { key })
