@@ -12,7 +12,7 @@ import { logged } from "../../support/logged.ts"
 import { memcachedServer } from "../../support/servers/MemcachedServer.ts"
 import { tcpServer } from "../../support/servers/respServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { until } from "../../support/until.ts"
+import { inTime, until } from "../../support/until.ts"
 import { hold } from "../redis/holders.ts"
 
 const host = "127.0.0.1"
@@ -133,17 +133,18 @@ describe.skipIf(!isInstalled("memcached"))("a restart", { concurrent: true }, ()
     Effect.gen(function*() {
       const { port } = yield* memcachedServer()
       const lines: Array<string> = []
-      const verifying = yield* prepare((namespace) => Memcached.make({ host, port, namespace }), {
-        onWait: (line) => lines.push(line)
-      }).pipe(Effect.forkChild)
+      // The server's uptime does not follow the test clock, so both clients must connect before that clock advances.
+      const clients = [yield* open(port), yield* open(port)]
+      const [guardMillis] = yield* Effect.forEach(clients, (locks) => outcomeOf(locks, { ttl: "1 minute" }))
+      assert(typeof guardMillis === "number")
+      const nextClient = () => Effect.sync(() => clients.shift()!.backend)
+      const verifying = yield* Effect.forkChild(prepare(nextClient, { onWait: (line) => lines.push(line) }))
       yield* until("verify waits", () => lines.length > 0)
       assert.match(lines[0]!, /^waiting .*has just started/)
       assert.isUndefined(verifying.pollUnsafe())
-      // The server's uptime does not follow the test clock, so a client that connects late waits again.
-      for (let waits = 1; verifying.pollUnsafe() === undefined; waits++) {
-        yield* TestClock.adjust(62_000)
-        yield* until("verify goes on", () => lines.length > waits || verifying.pollUnsafe() !== undefined)
-      }
-      yield* Fiber.join(verifying)
+      // Advance only to the end of the wait, because any more would count against the next request's timeout.
+      yield* TestClock.adjust(guardMillis + 2000)
+      yield* inTime("verify goes on", Fiber.join(verifying))
+      assert.lengthOf(lines, 1)
     }))
 })
