@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Latch } from "effect"
 import { Fence } from "effect-lock"
 import * as SqlFence from "effect-lock/fences/Sql"
-import { on } from "../../../support/backends/sqlClients.ts"
+import { on, rewriting } from "../../../support/backends/sqlClients.ts"
 import { allMysqls, mysqlDatabase, postgresDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { blocksOf } from "../../../support/pages/CodeBlock.ts"
 import { sectionOf } from "../../../support/pages/pages.ts"
@@ -20,11 +20,15 @@ const databases = [
 
 const token = (value: bigint): Fence.Token => ({ value, ownerId: `owner ${value}`, backend: "redis" })
 
+/** Keeps a claim in the row's queue, which it would leave after a second. */
+const queueForGood = (text: string) => text.replace(/(?<=lock_timeout = '|innodb_lock_wait_timeout = )1/, "600")
+
 for (const [name, isThere, database, wordOfBlock, idleSetting] of databases) {
   describe.skipIf(!isThere)(`a claim behind a paused holder on ${name}`, () => {
     /** Pauses a holder after its `lastStatement`, and starts the next holder's claim. */
-    const setUp = Effect.fnUntraced(function*(lastStatement: string) {
-      const sql = yield* Effect.flatten(database)
+    const setUp = Effect.fnUntraced(function*(lastStatement: string, rewrite = (text: string) => text) {
+      const open = yield* database
+      const sql = rewriting(yield* open, rewrite)
       yield* on(sql)(SqlFence.migrate())
       const register = yield* on(sql)(Effect.provide(Fence.Register, SqlFence.layer()))
       yield* register.claim("ledger", token(1n))
@@ -38,21 +42,26 @@ for (const [name, isThere, database, wordOfBlock, idleSetting] of databases) {
         yield* resumed.open
         assert.strictEqual((yield* Fiber.join(holder))._tag, "RegisterError")
       })
-      return { assertTakeover, sql }
+      return { assertTakeover, open }
     })
 
-    it.live("succeeds after the runbook's statements", () =>
+    it.live("succeeds after the runbook's statements, although they also end the claim's session", () =>
       Effect.gen(function*() {
-        const { assertTakeover, sql } = yield* setUp("SELECT 1")
-        const selecting = yield* Effect.forkChild(sql.unsafe(blockWith("effect_lock_fence")).unprepared)
-        const [find = "", end = ""] = blockWith(wordOfBlock).split("\n")
+        const { assertTakeover, open } = yield* setUp("SELECT 1", queueForGood)
+        const admin = yield* open
         // InnoDB refreshes its list of transactions only if nobody has read it for 100 ms.
-        const sessions = Effect.delay(sql.unsafe<{ pid: number }>(find).unprepared, "200 millis")
-        const endSessions = Effect.flatMap(
-          sessions,
-          (rows) =>
-            Effect.forEach(rows, ({ pid }) => Effect.ignore(sql.unsafe(end.replace("PID", String(pid))).unprepared))
-        )
+        const list = (query: string) => Effect.delay(admin.unsafe<{ pid: number }>(query).unprepared, "200 millis")
+        const waiters = name === "PostgreSQL" ? "pg_locks WHERE NOT granted" : "sys.innodb_lock_waits"
+        yield* until("the claim is in the row's queue", list(`SELECT 1 FROM ${waiters}`), (rows) => rows.length > 0)
+
+        const selecting = yield* Effect.forkChild(admin.unsafe(blockWith("effect_lock_fence")).unprepared)
+        const [find = "", end = ""] = blockWith(wordOfBlock).split("\n")
+        // The claim has the newer session. Ending the holder's first would let the claim finish in time.
+        const endSessions = Effect.flatMap(list(find), (rows) =>
+          Effect.forEach(
+            rows.map(({ pid }) => pid).sort((a, b) => b - a),
+            (pid) => Effect.ignore(admin.unsafe(end.replace("PID", String(pid))).unprepared)
+          ))
         yield* until("the statement returns", Effect.map(endSessions, () => selecting.pollUnsafe() !== undefined))
         assert.lengthOf(yield* Fiber.join(selecting), 1)
         yield* assertTakeover
