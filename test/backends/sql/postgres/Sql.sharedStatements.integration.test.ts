@@ -4,7 +4,7 @@
  */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Deferred, Effect, Fiber } from "effect"
+import { Deferred, Effect, Fiber, Latch } from "effect"
 import { Job, Lock, LockBackend, Permits, PersistentLock, withLock } from "effect-lock"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { TestClock } from "effect/testing"
@@ -345,8 +345,13 @@ describe.skipIf(!hasPostgres)("concurrent callers on PostgreSQL", () => {
     it.effect("after a late reply, attempts are sent alone, until the burst is over", () =>
       Effect.gen(function*() {
         const { hold, link, sent } = yield* sharedLocks(postgres)
+        // A reply is late only in comparison with a quicker one, so the first caller's reply must come first.
+        const firstReply = Latch.makeUnsafe()
         // From the first shared statement on, the process is busy for 100 ms before it sees each reply.
-        link.instead = (_, send) => sent.includes("attempts") ? Effect.tap(send, TestClock.adjust(100)) : send
+        link.instead = (_, send) =>
+          sent.includes("attempts")
+            ? firstReply.whenOpen(Effect.tap(send, TestClock.adjust(100)))
+            : Effect.tap(send, firstReply.open)
         yield* hold(keysOf(200), { ttl: "1 hour", operationTimeout: "1 minute" })
         assert.isAbove(sent.filter((kind) => kind === "other").length, 100)
         link.instead = (_, send) => send
