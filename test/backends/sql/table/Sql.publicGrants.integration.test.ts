@@ -25,13 +25,19 @@ const warningsOf = <E>(sql: SqlClient, migrate: Effect.Effect<void, E, SqlClient
 
 const execute = (statement: string) => Effect.flatMap(SqlClient, (sql) => sql.unsafe(statement).unprepared)
 
+/** Makes a first request with `migrate: true`. Its timeout includes the migration, which a busy machine can delay. */
+const migrateByLayer = (table: string) =>
+  Effect.provide(
+    Lock.inspect("k"),
+    Sql.layer({ table, migrate: true, defaults: { ttl: "5 minutes", operationTimeout: "1 minute" } })
+  )
+
 // The name needs every kind of quoting.
 const name = `it's $effect_lock$ "new"`
 
 const creations: Readonly<Record<string, (schema: string) => Effect.Effect<unknown, unknown, SqlClient>>> = {
   "SqlLock.migrate": (schema) => Sql.migrate({ table: `${schema}.${name}` }),
-  "migrate: true": (schema) =>
-    Effect.provide(Lock.inspect("k"), Sql.layer({ table: `${schema}.${name}`, migrate: true })),
+  "migrate: true": (schema) => migrateByLayer(`${schema}.${name}`),
   "SqlLock.ddl": (schema) => Effect.forEach(Sql.ddl("pg", `${schema}.${name}`), execute),
   "migrate --print": (schema) => Effect.forEach(Schema.script("pg", { schema, name }).split(/(?=^ALTER)/m), execute),
   "SqlFence.migrate": (schema) => SqlFence.migrate({ table: `${schema}.${name}` }),
@@ -69,7 +75,7 @@ describe.skipIf(!hasPostgres)("an existing table on PostgreSQL", () => {
       yield* on(sql)(Sql.migrate({ table, createSchema: true }))
       yield* sql`ALTER TABLE older.locks DROP COLUMN kept`
       yield* sql`GRANT ALL ON older.locks TO anon`
-      yield* on(sql)(Effect.provide(Lock.inspect("k"), Sql.layer({ table, migrate: true })))
+      yield* on(sql)(migrateByLayer(table))
       assert.isEmpty(yield* rolesWithAccess(sql, "older"))
     }))
 
@@ -78,7 +84,7 @@ describe.skipIf(!hasPostgres)("an existing table on PostgreSQL", () => {
       const [sql, table] = [yield* root, "api.locks"]
       const app = yield* postgresClient((yield* server).port, { username: "app" })
       const migrations = [
-        Effect.asVoid(Effect.provide(Lock.inspect("k"), Sql.layer({ table, migrate: true }))),
+        Effect.asVoid(migrateByLayer(table)),
         Sql.migrate({ table })
       ].map((migration: Effect.Effect<void, { readonly message: string }, SqlClient>) => on(app)(migration))
       yield* on(sql)(Sql.migrate({ table, createSchema: true }))
