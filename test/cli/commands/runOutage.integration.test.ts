@@ -1,7 +1,7 @@
 /** `effect-lock run` while its server is down. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { effectLock, run } from "../../support/commandLine.ts"
+import { effectLock, inTime, isRunning, run, runsUntil } from "../../support/commandLine.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { relayedUrl } from "../../support/servers/relay.ts"
 import { urls } from "../../support/servers/urls.ts"
@@ -9,6 +9,9 @@ import { until } from "../../support/until.ts"
 
 const cron = ["--at-least-for", "1h", "--outage-budget", "10m", "-E", "0"]
 const command = ["nightly", "--", "echo", "ran"]
+
+/** Whether a request has timed out (69) or the lease was lost (79), as a stall causes under a short ttl. */
+const hasStalled = ({ code }: { readonly code: number | string }) => code === 69 || code === 79
 
 for (const { isInstalled, scheme, url } of urls.filter(({ scheme }) => scheme === "redis" || scheme === "mysql")) {
   describe.skipIf(!isInstalled)(`run on ${scheme}`, () => {
@@ -32,12 +35,21 @@ for (const { isInstalled, scheme, url } of urls.filter(({ scheme }) => scheme ==
     it.live("the retry of a killed command with -E 0 does the work, and a duplicate of a live one does not", () =>
       Effect.gen(function*() {
         const env = { EFFECT_LOCK_URL: yield* url }
-        const args = ["run", "--at-least-for", "1h", "--ttl", "9s", "-E", "0", "crashing", "--"]
-        const first = yield* effectLock([...args, "sh", "-c", "echo began; exec sleep 600"], { env })
-        yield* until("it has begun", () => first.stdout() !== "")
-        assert.deepInclude(yield* run([...args, "echo", "ran"], { env }), { code: 0, stdout: "" })
-        first.signal("SIGKILL")
-        assert.deepInclude(yield* run([...args, "echo", "ran"], { env }), { code: 0, stdout: "ran\n" })
+        let ttl = 9
+        const { duplicate, retry } = yield* inTime(Effect.gen(function*() {
+          const args = ["run", "--at-least-for", "1h", "--ttl", `${ttl}s`, "-E", "0", `crashing-${ttl}`, "--"]
+          ttl *= 2
+          const first = yield* effectLock([...args, "sh", "-c", "echo $$; exec sleep 600"], { env })
+          if (!(yield* runsUntil(first, "it has begun", () => first.stdout().endsWith("\n")))) return undefined
+          const duplicate = yield* run([...args, "echo", "ran"], { env })
+          // A stall can end the first command's lease, and the duplicate is then right to do the work.
+          if (!isRunning(Number(first.stdout())) || hasStalled(duplicate)) return undefined
+          first.signal("SIGKILL")
+          const retry = yield* run([...args, "echo", "ran"], { env })
+          return hasStalled(retry) ? undefined : { duplicate, retry }
+        }))
+        assert.deepInclude(duplicate, { code: 0, stdout: "" })
+        assert.deepInclude(retry, { code: 0, stdout: "ran\n" })
       }))
 
     it.live("a command gives up after its budget, and suggests one if it has none", () =>
