@@ -1,7 +1,7 @@
 /** `Job.list` reads many named jobs with a few requests. */
 import { assert, describe, it } from "@effect/vitest"
 import { Array as Arr, Deferred, Effect, Fiber, Logger, Option } from "effect"
-import { Job, Lock, LockBackend } from "effect-lock"
+import { Job, Lock, LockBackend, LockDefaults } from "effect-lock"
 import { backendAt, patient } from "../support/backends/storeLocks.ts"
 import { countingRelay } from "../support/servers/countingRelay.ts"
 import { etcdServer } from "../support/servers/EtcdServer.ts"
@@ -49,7 +49,7 @@ for (const { isMissing, limit, name, start } of servers) {
         const url = yield* start
         const [running, paused] = [keys.filter((_, index) => index % 10 === 3), keys[13]!]
         yield* Effect.gen(function*() {
-          yield* Lock.withLock("job of a stranger", patient)
+          yield* Lock.withLock("job of a stranger")
           yield* Effect.forEach(running.filter((key) => key !== paused), startRun, { concurrency: "unbounded" })
           yield* Effect.scoped(startRun(paused))
           yield* Job.pause(paused, "1 hour")
@@ -80,6 +80,6 @@ for (const { isMissing, limit, name, start } of servers) {
         })
         assert.deepStrictEqual(yield* list(running, wrapper), listed.filter(([key]) => running.includes(key!)))
         assert.includeMembers([...inspected], running)
-      }).pipe(Effect.scoped, Effect.provide(Logger.layer([]))))
+      }).pipe(Effect.scoped, Effect.provideService(LockDefaults, patient), Effect.provide(Logger.layer([]))))
   })
 }

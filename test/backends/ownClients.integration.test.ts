@@ -4,7 +4,7 @@ import type { MysqlClient } from "@effect/sql-mysql2"
 import { PgClient } from "@effect/sql-pg"
 import { assert, describe, it, vi } from "@effect/vitest"
 import { Effect, Layer, Redacted } from "effect"
-import { Lock, type LockBackend } from "effect-lock"
+import { Lock, type LockBackend, LockDefaults } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import * as EffectRedisLock from "effect-lock/layers/EffectRedis"
 import * as MongoDbLock from "effect-lock/layers/MongoDb"
@@ -36,8 +36,9 @@ const at = (url: string): Locks => FromUrl.layer(Redacted.make(url))
 /** Whether `rival` sees the lock that `holder` holds. */
 const excludes = (holder: Locks, rival: Locks) =>
   Effect.provide(Lock.inspect("k"), rival, { local: true }).pipe(
-    Lock.guard("k", patient),
+    Lock.guard("k"),
     Effect.provide(holder),
+    Effect.provideService(LockDefaults, patient),
     Effect.map((holders) => holders.length === 1)
   )
 
