@@ -38,13 +38,16 @@ for (const backend of [...forms, cluster]) {
       Effect.gen(function*() {
         const real = yield* (yield* server)("supersede")
         const replies: Array<string> = []
-        // The record is renewed after a third of its ttl, which `maxTtl` limits.
+        // The record is renewed after a third of its ttl, which `maxTtl` limits. The server gets a longer ttl, so that
+        // the record outlasts a stall.
+        const ttl = Duration.minutes(4)
         const service = yield* LockBackend.make({
           ...real,
           capabilities: { ...real.capabilities, maxTtl: Duration.seconds(9) },
+          tryAcquire: (request) => real.tryAcquire({ ...request, ttl }),
           renew: (request) =>
             Effect.tap(
-              real.renew(request),
+              real.renew({ ...request, ttl }),
               ({ _tag }) => Effect.sync(() => request.key !== "long" && replies.push(_tag))
             )
         })
