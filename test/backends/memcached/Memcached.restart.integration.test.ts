@@ -84,18 +84,24 @@ describe.skipIf(!isInstalled("memcached"))("a restart", { concurrent: true }, ()
   it.live("keeps a new process waiting while a holder that hears nothing trusts its lease, and it logs why", () =>
     Effect.gen(function*() {
       const [server, ttl] = [yield* memcachedServer(), 3000]
-      const sentAt = performance.now()
-      yield* operations(yield* Memcached.make(server.options)).acquire("holder", { ttl })
-      yield* server.kill
-      yield* server.start
-      const options = { ttl, wait: "2 minutes", outageBudget: 0, operationTimeout: 700 } as const
-      const { lines, result } = yield* Lock.guard(Effect.sync(() => performance.now()), "k", options).pipe(
-        Effect.retry({ while: ({ _tag }) => _tag === "LockBackendError", times: 20 }),
-        Effect.provide(Memcached.layer({ host, port: server.port })),
-        logged
-      )
-      assert.isAtLeast(Result.getOrThrow(result) - sentAt, ttl)
-      assert.match(lines.join(), /unavailable for .*has just started.*restartGuard: false/)
+      const logAfterRestart = Effect.gen(function*() {
+        const key = crypto.randomUUID()
+        const sentAt = performance.now()
+        yield* operations(yield* Memcached.make(server.options)).acquire("holder", { key, ttl })
+        yield* server.kill
+        yield* server.start
+        const options = { ttl, wait: "2 minutes", outageBudget: 0, operationTimeout: 700 } as const
+        const { lines, result } = yield* Lock.guard(Effect.sync(() => performance.now()), key, options).pipe(
+          Effect.retry({ while: ({ _tag }) => _tag === "LockBackendError", times: 20 }),
+          Effect.provide(Memcached.layer({ host, port: server.port })),
+          logged
+        )
+        assert.isAtLeast(Result.getOrThrow(result) - sentAt, ttl)
+        return lines.join()
+      })
+      // After a stall, the server may have run for a whole ttl before the process connects. Then nothing is logged.
+      const warning = /unavailable for .*has just started.*restartGuard: false/
+      yield* until("the process logs why it waits", Effect.scoped(logAfterRestart), (log) => warning.test(log))
     }))
 
   it.effect("delays a waiter for the longest lease that it has seen, and warns once", () =>
