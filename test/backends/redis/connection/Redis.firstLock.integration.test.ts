@@ -6,6 +6,7 @@ import { backendAt, patient, tried } from "../../../support/backends/storeLocks.
 import { countingRelay } from "../../../support/servers/countingRelay.ts"
 import { redisServer, sendCommand } from "../../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
+import { until } from "../../../support/until.ts"
 
 const lockOnce = (url: string) =>
   Effect.scoped(
@@ -46,10 +47,21 @@ describe.skipIf(!isInstalled("redis-server"))("a new client's first lock", () =>
             ({ fencingToken }) => fencingToken._tag === "Some" ? fencingToken.value : 0n
           )))
       const earlier = yield* tokenAt(redlockUrl(servers, "restartGuard=false"))
-      const relays = yield* Effect.forEach(servers, ({ port }) => relayTo(port))
-      assert.isTrue((yield* tokenAt(redlockUrl(relays, "restartGuard=false"))) > earlier)
-      // The caller waits only for a majority.
-      assert.isAtMost(relays.map(({ traffic }) => traffic.roundTrips).toSorted((a, b) => a - b)[1]!, 4)
+      const firstLock = Effect.gen(function*() {
+        const relays = yield* Effect.forEach(servers, ({ port }) => relayTo(port))
+        const startedAt = performance.now()
+        assert.isTrue((yield* tokenAt(redlockUrl(relays, "restartGuard=false"))) > earlier)
+        // The caller waits only for a majority.
+        const roundTrips = relays.map(({ traffic }) => traffic.roundTrips).toSorted((a, b) => a - b)[1]!
+        return { roundTrips, millis: performance.now() - startedAt }
+      })
+      // A server refuses a token that is a second old, so a stall rightly costs another round.
+      const { roundTrips } = yield* until(
+        "no stall adds a round",
+        Effect.scoped(firstLock),
+        ({ millis, roundTrips }) => millis < 1000 || roundTrips <= 4
+      )
+      assert.isAtMost(roundTrips, 4)
     }).pipe(Effect.provide(Logger.layer([]))))
 
   // Each of these servers would grant an attempt that was sent with the handshake.
