@@ -7,6 +7,7 @@ import { Effect, Fiber, Layer, Logger, Option } from "effect"
 import { type Lease, Lock, type LockOptions } from "effect-lock"
 import * as Redis from "effect-lock/layers/Redis"
 import { TestClock } from "effect/testing"
+import { subscribe, unsubscribe } from "node:diagnostics_channel"
 import type { Socket } from "node:net"
 import { immediately } from "../../../support/immediately.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
@@ -42,6 +43,16 @@ const rivalOn = Effect.fnUntraced(function*(url: string) {
   }
 }, inRealTime)
 
+/** Records the sockets that this process opens. The result counts the bytes that the open ones have read from a port. */
+const recordReads = Effect.gen(function*() {
+  const sockets: Array<Socket> = []
+  const onSocket = (message: unknown) => void sockets.push((message as { readonly socket: Socket }).socket)
+  subscribe("net.client.socket", onSocket)
+  yield* Effect.addFinalizer(() => Effect.sync(() => unsubscribe("net.client.socket", onSocket)))
+  return (port: number) =>
+    sockets.reduce((sum, { bytesRead, remotePort }) => sum + (remotePort === port ? bytesRead : 0), 0)
+})
+
 /** A process that has never waited for a lock and reaches Redis through a relay, and its rival. */
 const processes = Effect.fnUntraced(function*(options: { readonly acceptEviction?: boolean } = {}) {
   const server = yield* redisServer()
@@ -52,19 +63,22 @@ const processes = Effect.fnUntraced(function*(options: { readonly acceptEviction
   const stuck: Array<string> = []
   let beforeNextRequest: (() => void) | undefined
   let sendCheck: (() => void) | undefined
+  let repliedBytes = 0
+  const bytesReadFrom = yield* recordReads
   const link = yield* relay(server.port, {
     onPiece: (piece, direction, client) => {
       connections.add(client)
-      // The check for eviction is written with the handshake. It passes only once the client has read the handshake's
-      // reply, so that a fault can meet the check alone.
+      // The check for eviction is written with the handshake. It passes only once the server has answered the
+      // handshake, so that a fault can meet the check alone.
       const checkAt = direction === "request" ? String(piece).search(/\*2\r\n\$4\r\ninfo\r\n/i) : -1
       if (checkAt > 0) {
         sendCheck = () => client.emit("data", piece.subarray(checkAt))
         client.emit("data", piece.subarray(0, checkAt))
         return "lost"
       }
-      if (direction === "reply" && sendCheck !== undefined) {
-        setImmediate(setImmediate, sendCheck)
+      if (direction === "reply") {
+        repliedBytes += piece.length
+        sendCheck?.()
         sendCheck = undefined
       }
       if (direction === "request" && /\r\n(evalsha|info)\r\n/i.test(String(piece))) {
@@ -104,6 +118,8 @@ const processes = Effect.fnUntraced(function*(options: { readonly acceptEviction
     beforeNextRequest = fault
     link.heal("arrives")
     yield* until("the first try is sent", () => requests.length === 1)
+    // The timeout must meet the first try, and not the handshake.
+    yield* until("the client has read the handshake's reply", () => bytesReadFrom(link.port) === repliedBytes)
     yield* TestClock.adjust(100)
     yield* until("the retry is sent", () => requests.length === 2)
     return fiber
