@@ -84,7 +84,9 @@ describe.skipIf(!isInstalled("redis-server")).each([3, 5])("repairs on %i master
   it.live("the next grant removes a cooldown whose end a minority has missed", () =>
     Effect.gen(function*() {
       const all = yield* masters(count)
-      const locks = operations(yield* backendOn(all))
+      // A refusal that times out does not show the cooldown, so each master gets a minute, a third of the budget.
+      const locks = operations(yield* backendOn(all, { perNodeTimeout: "1 minute" }))
+      const budget = "3 minutes"
       // Connect first: a master that is still connecting at the release is never asked, so its cooldown is not seen.
       yield* grantOnAll(all, locks, "earlier")
       yield* allFree(all, locks.release("earlier"))
@@ -92,7 +94,7 @@ describe.skipIf(!isInstalled("redis-server")).each([3, 5])("repairs on %i master
         const cooldown = `1|closed%3Apause|1|1|${Math.floor(Date.now() / 1000) - 60}.0|d|{}`
         yield* Effect.promise(() => client.set(lockName, cooldown, "PX", 3_600_000))
       }
-      yield* locks.release("holder", (yield* locks.acquire("holder")).handle)
+      yield* locks.release("holder", (yield* locks.acquire("holder", { budget })).handle, { budget })
       yield* allFree(all)
     }))
 
