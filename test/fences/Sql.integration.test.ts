@@ -5,7 +5,7 @@ import { Fence, withLock } from "effect-lock"
 import * as SqlFence from "effect-lock/fences/Sql"
 import * as Memory from "effect-lock/layers/Memory"
 import { SqlClient } from "effect/sql/SqlClient"
-import { isSqlError } from "effect/sql/SqlError"
+import { isSqlError, type SqlError } from "effect/sql/SqlError"
 import { dialectOf } from "../../src/backends/sql/pool/client.ts"
 import * as AddedColumns from "../../src/backends/sql/table/addedColumns.ts"
 import { on } from "../support/backends/sqlClients.ts"
@@ -32,6 +32,15 @@ const registerOn = (sql: SqlClient, options?: SqlFence.Options) =>
     Layer.build(SqlFence.layer(options).pipe(Layer.provide(Layer.succeed(SqlClient, sql)))),
     (made) => Effect.provideContext(Fence.Register, made)
   )
+
+/** The same client. It evaluates `first` before each transaction, and runs the result as its first step. */
+const startingTransactionsWith = (sql: SqlClient, first: () => Effect.Effect<unknown, SqlError>): SqlClient => {
+  const withTransaction = <A, E, R>(work: Effect.Effect<A, E, R>) =>
+    Effect.suspend(() => sql.withTransaction(Effect.andThen(first(), work)))
+  const overrides = { withTransaction, withoutTransforms: () => own }
+  const own: SqlClient = new Proxy(sql, { get: (_, key) => Reflect.get(key in overrides ? overrides : sql, key) })
+  return own
+}
 
 for (const [name, isThere, database] of databases) {
   testFenceRules(name, isThere, Effect.flatMap(database, (open) => Effect.andThen(makeTables(open), inDatabase(open))))
@@ -144,6 +153,38 @@ for (const [name, isThere, database] of databases) {
           for (const after of yield* Effect.replicateEffect(setting, 4, { concurrency: 4 })) {
             assert.deepStrictEqual(after, before)
           }
+        }))
+
+      it.live("a waiting claim goes on after one poll if the resource's first claim is rolled back", () =>
+        Effect.gen(function*() {
+          const { register, sql } = yield* setUp
+          const inserted = yield* Latch.make()
+          const unfinished = Effect.all([register.claim("r", token(2n)), inserted.open, Effect.never])
+          const first = yield* Effect.forkChild(sql.withTransaction(unfinished))
+          yield* inserted.await
+          let transactions = 0
+          const rollBack = () => ++transactions === 2 ? Fiber.interrupt(first) : Effect.void
+          const second = yield* registerOn(startingTransactionsWith(sql, rollBack), { table: "fences" })
+          yield* second.claim("r", token(1n))
+          assert.strictEqual(transactions, 3, "the blocked attempt, one poll and the second attempt")
+        }))
+
+      it.live("a claim whose session ends is retried, except in the caller's transaction", () =>
+        Effect.gen(function*() {
+          const { sql } = yield* setUp
+          const endSession = name === "PostgreSQL"
+            ? sql`SELECT pg_terminate_backend(pg_backend_pid())`
+            : Effect.ignore(sql`KILL CONNECTION_ID()`.unprepared)
+          let transactions = 0
+          const endFirstSession = () => ++transactions === 1 ? endSession : Effect.void
+          const register = yield* registerOn(startingTransactionsWith(sql, endFirstSession), { table: "fences" })
+          yield* register.claim("r", token(2n))
+          assert.instanceOf(yield* Effect.flip(register.claim("r", token(1n))), Fence.FenceRejected)
+
+          const before = transactions
+          const claim = Effect.andThen(Effect.ignore(endSession), register.claim("r", token(3n)))
+          assert.strictEqual((yield* Effect.exit(sql.withTransaction(claim)))._tag, "Failure")
+          assert.strictEqual(transactions - before, 1)
         }))
     }
 

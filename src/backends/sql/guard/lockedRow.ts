@@ -9,18 +9,19 @@ import * as Effect from "effect/Effect"
 import * as Random from "effect/Random"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { isSqlError, type SqlError } from "effect/sql/SqlError"
+import type { Fragment } from "effect/sql/Statement"
 import { sleepInRealTime } from "../../../internal/common/time/testClock.ts"
 import { isLockTimeout } from "../errors.ts"
 import { dialectOf, hasOneConnection, isInTransaction } from "../pool/client.ts"
 import { withTypedTransaction } from "./failedRollback.ts"
 
 /**
- * Runs `work`, which locks a row, in a transaction, and starts it again if it is blocked. `selectIfFree` must return that
- * row unless it is locked. In the caller's transaction, which has its connection anyway, `work` simply waits.
+ * Runs `work`, which locks a row, in a transaction, and starts it again if it is blocked. `selectRow` selects that row.
+ * In the caller's transaction, which has its connection anyway, `work` simply waits.
  */
 export const whenRowIsFree = Effect.fnUntraced(function*<A, E>(
   sql: SqlClient,
-  selectIfFree: Effect.Effect<ReadonlyArray<unknown>, SqlError>,
+  selectRow: Fragment,
   work: Effect.Effect<A, E>
 ): Effect.fn.Return<A, E | SqlError> {
   if (hasOneConnection(sql) || (yield* isInTransaction(sql))) return yield* withTypedTransaction(sql, work)
@@ -31,8 +32,7 @@ export const whenRowIsFree = Effect.fnUntraced(function*<A, E>(
     for (let polls = 0; polls < 20; polls++) {
       // The row is locked in real time, even if a test's clock stands still.
       yield* sleepInRealTime(yield* Random.nextBetween(200, 800))
-      // Use a transaction, because autocommit may be off.
-      if ((yield* withTypedTransaction(sql, selectIfFree)).length > 0) break
+      if (!(yield* isLocked(sql, selectRow))) break
     }
   }
 })
@@ -40,6 +40,14 @@ export const whenRowIsFree = Effect.fnUntraced(function*<A, E>(
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+// SKIP LOCKED can't tell a locked row from one whose insert was rolled back. On PostgreSQL an uncommitted insert counts
+// as free, so its waiter queues after each poll. This uses a transaction, because autocommit may be off.
+const isLocked = (sql: SqlClient, selectRow: Fragment): Effect.Effect<boolean, SqlError> =>
+  withTypedTransaction(sql, sql`${selectRow} FOR UPDATE NOWAIT`).pipe(
+    Effect.as(false),
+    Effect.catchIf(isLockTimeout, () => Effect.succeed(true))
+  )
 
 // MySQL can't wait for less than a second, and has no setting that ends with the transaction.
 const withShortWait = <A, E>(sql: SqlClient, work: Effect.Effect<A, E>): Effect.Effect<A, E | SqlError> => {

@@ -45,7 +45,7 @@ for (const [name, isThere, database, wordOfBlock, idleSetting] of databases) {
       return { assertTakeover, open }
     })
 
-    it.live("succeeds after the runbook's statements, although they also end the claim's session", () =>
+    it.live("succeeds after the runbook's statements, which can also end the claim's session", () =>
       Effect.gen(function*() {
         const { assertTakeover, open } = yield* setUp("SELECT 1", queueForGood)
         const admin = yield* open
