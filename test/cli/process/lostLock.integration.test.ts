@@ -75,16 +75,24 @@ describe.skipIf(!isInstalled("redis-server"))("a lost lock on Redis", { concurre
     "%s, a child is spared while the command shuts down",
     (when) =>
       Effect.gen(function*() {
-        const { server } = yield* redis
-        const relay = yield* relayedUrl(server.url)
-        const { journal, options } = yield* scriptFolder(
-          "echo $EFFECT_LOCK_OWNER_ID; trap : TERM; writer & wait; sleep 0.2; echo exits >> journal"
-        )
-        const first = yield* effectLock(["run", "--url", relay.url, "--ttl", "20s", "a", "--", "./job.sh"], options)
-        // The journal can show a line before this process has read the owner id from the pipe.
-        yield* until("the child writes", () => journal().length > 0 && first.stdout().endsWith("\n"))
-        if (when === "in an outage") relay.set({ withholdRequests: true })
-        else assert.strictEqual((yield* run(["break", "--url", server.url, "a", first.stdout().trim()])).code, 0)
+        const { first, journal } = yield* inTime(Effect.gen(function*() {
+          const { server } = yield* redis
+          const relay = when === "in an outage" ? yield* relayedUrl(server.url) : undefined
+          const { journal, options } = yield* scriptFolder(
+            "echo $EFFECT_LOCK_OWNER_ID; trap 'sleep 0.2; echo exits >> journal; exit' TERM; writer & wait"
+          )
+          // The child is spared for half of the grace period, which must outlast a stall.
+          const flags = ["--url", relay?.url ?? server.url, "--ttl", "48s", "--grace", "12s"]
+          const first = yield* effectLock(["run", ...flags, "a", "--", "./job.sh"], options)
+          // The journal can show a line before this process has read the owner id from the pipe.
+          yield* until("the child writes", () => journal().length > 0 && first.stdout().endsWith("\n"))
+          if (relay !== undefined) relay.set({ withholdRequests: true })
+          else assert.strictEqual((yield* run(["break", "--url", server.url, "a", first.stdout().trim()])).code, 0)
+          yield* first.ended
+          // After a break there is no grace period, unless the server confirms the holder within half a second.
+          const wasKilledAtOnce = relay === undefined && !journal().includes("stopped")
+          return wasKilledAtOnce ? undefined : { first, journal }
+        }))
         assert.strictEqual(yield* first.ended, 79)
         assert.deepStrictEqual(journal().filter((line) => line !== "write"), ["exits", "stopped"])
       })

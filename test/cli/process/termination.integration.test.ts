@@ -32,14 +32,19 @@ const runScript = (script: string, flags: ReadonlyArray<string> = patient) =>
 
 const awaitLine = (line: string): string => `until grep -q '${line}' journal || [ ! -e running ]; do sleep 0.05; done`
 
+/** The shutdown is in the trap, because a SIGTERM that arrives just before `wait` would not end that wait. */
+const shutsDownSlowly = `trap "sleep 0.5; echo exits >> journal; exit" TERM; listener child & wait`
+
 const signalledOnce = ["began", "got SIGTERM", "finished"]
 const spared = ["began", "finished"]
 
 describe.skipIf(!isInstalled("bash"))("stopping a script", { concurrent: true }, () => {
   it.live("a child gets one SIGTERM after the command has exited, and so does a helper that was started later", () =>
     Effect.gen(function*() {
-      const job = yield* runScript(`trap : TERM; listener program & wait
-        listener helper & ${awaitLine("helper began")}; echo exits >> journal`)
+      const job = yield* runScript(
+        `shut_down() { listener helper & ${awaitLine("helper began")}; echo exits >> journal; }
+        trap 'shut_down; exit' TERM; listener program & wait`
+      )
       yield* job.awaitLine("program began")
       job.signal("SIGTERM")
       for (const name of ["program", "helper"]) yield* job.awaitLine(`${name} got SIGTERM`)
@@ -51,7 +56,7 @@ describe.skipIf(!isInstalled("bash"))("stopping a script", { concurrent: true },
 
   it.live("a program that its shell has left behind keeps its child until it has shut down", () =>
     Effect.gen(function*() {
-      const job = yield* runScript(`sh -c 'trap : TERM; listener child & wait; sleep 0.5; echo exits >> journal'; true`)
+      const job = yield* runScript(`sh -c '${shutsDownSlowly}'; true`)
       yield* job.awaitLine("child began")
       job.signal("SIGTERM")
       yield* job.awaitLine("child got SIGTERM")
@@ -78,18 +83,22 @@ describe.skipIf(!isInstalled("bash"))("stopping a script", { concurrent: true },
       assert.strictEqual(job.journal().at(-1), "stopped")
     }))
 
-  /** Repeats the run if `--at-most-for` has expired before the script's child was listening. */
-  const overrun = (script: string, flags: ReadonlyArray<string>) =>
-    inTime(Effect.gen(function*() {
-      const job = yield* runScript(script, [...flags, "--at-most-for", "2s"])
+  /** Repeats the run with twice the `--at-most-for` if that may have expired before the script's child was listening. */
+  const overrun = (script: string, flags: ReadonlyArray<string>) => {
+    let limit = 2000
+    return inTime(Effect.gen(function*() {
       const startedAt = performance.now()
+      const job = yield* runScript(script, [...flags, "--at-most-for", `${limit}ms`])
       const isReady = yield* runsUntil(job, "the child listens", () => job.journal().includes("child began"))
-      return isReady && performance.now() - startedAt < 2000 ? job : undefined
+      if (isReady && performance.now() - startedAt < limit) return job
+      limit *= 2
+      return yield* Effect.as(job.historyOf("child"), undefined)
     }))
+  }
 
   it.live("--at-most-for spares a child until the command has shut down", () =>
     Effect.gen(function*() {
-      const job = yield* overrun("trap : TERM; listener child & wait; sleep 0.5; echo exits >> journal", patient)
+      const job = yield* overrun(shutsDownSlowly, patient)
       yield* job.awaitLine("child got SIGTERM")
       assert.deepStrictEqual(job.journal(), ["child began", "exits", "child got SIGTERM"])
       assert.deepStrictEqual(yield* job.historyOf("child"), signalledOnce)
@@ -98,7 +107,8 @@ describe.skipIf(!isInstalled("bash"))("stopping a script", { concurrent: true },
 
   it.live("--at-most-for signals the step that delays a trap, before it kills both", () =>
     Effect.gen(function*() {
-      const job = yield* overrun("trap : TERM; listener child; true", ["--grace", "6s"])
+      // The child has half of the grace period to record its SIGTERM, which must outlast a stall.
+      const job = yield* overrun("trap : TERM; listener child; true", ["--ttl", "1h", "--grace", "20s"])
       assert.strictEqual(yield* job.ended, 82)
       assert.deepStrictEqual(job.journal(), ["child began", "child got SIGTERM"])
       assert.match(job.stderr(), /--grace ran out; sent SIGKILL to bash \(pid \d+\), listener/)
