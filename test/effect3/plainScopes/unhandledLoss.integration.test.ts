@@ -6,16 +6,19 @@ import * as MemoryLock from "../../../effect3/src/layers/Memory.ts"
 import { unhandledRejections } from "../../support/unhandledRejections.ts"
 
 const { flatMap, never, zipRight: then } = Effect
-const lock = withLock("k", { ttl: "2 seconds" })
+/** The owner of the running test's lock. `Lock.inspect` would never show a lock that has expired during a stall. */
+let ownerId: string | undefined
+const lock = Effect.tap(withLock("k", { ttl: "2 seconds" }), (lease) => void (ownerId = lease.ownerId))
 const cached = flatMap(RcMap.make({ lookup: () => lock }), (map) => RcMap.get(map, 1))
 
 /** Breaks the lock of `program`, and returns what has been raised by the time its process has that lock again. */
 const raisedBy = async (program: Effect.Effect<unknown, unknown, LockBackend | Scope.Scope>) => {
   const rejections = unhandledRejections()
+  ownerId = undefined
   await Effect.gen(function*() {
     const fiber = yield* Effect.fork(Effect.scoped(then(program, never)))
-    const [holder] = yield* Effect.repeat(Effect.delay(Lock.inspect("k"), 5), { until: ({ length }) => length > 0 })
-    yield* Lock.break("k", holder!.ownerId)
+    yield* Effect.repeat(Effect.sleep(5), { until: () => ownerId !== undefined })
+    yield* Lock.break("k", ownerId!)
     yield* Lock.guard(Effect.promise(() => new Promise(setImmediate)), "k")
     yield* Fiber.interrupt(fiber)
   }).pipe(Effect.provide(Layer.merge(MemoryLock.layer(), Logger.remove(Logger.defaultLogger))), Effect.runPromise)
