@@ -12,6 +12,7 @@ import { closedPort } from "../../support/servers/closedPort.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { withVariables } from "../../support/servers/variables.ts"
+import { until } from "../../support/until.ts"
 import { firstReport, kubeconfigFor, layerOf, tlsServer } from "./tlsServer.ts"
 
 const withFile = Effect.gen(function*() {
@@ -45,8 +46,16 @@ const outcomeOf = Effect.fnUntraced(function*(url: string, variables: Record<str
 
 type Locks = Parameters<typeof firstReport>[0]
 
+/** Asks again after a timeout. A stall can use up MongoDB's `operationTimeout`, or a driver's connect timeout. */
+const reportOf = (locks: Locks) =>
+  until(
+    "the client reports more than a timeout",
+    firstReport(locks, Lock.inspect("k")),
+    (report) => !report.includes("event loop was blocked")
+  )
+
 const outcomeAt = (servers: ReadonlyArray<{ readonly awaitData: Effect.Effect<void> }>, locks: Locks) => {
-  const refusal = Effect.map(firstReport(locks, Lock.inspect("k")), (report) => {
+  const refusal = Effect.map(reportOf(locks), (report) => {
     if (report.includes("its certificate is not trusted")) return "untrusted"
     return report.includes("its certificate does not match") ? "wrong name" : report
   })
@@ -210,7 +219,7 @@ describe.skipIf(!isInstalled("openssl"))("with a certificate that a public autho
       const server = yield* tlsServer("", (yield* own).certificate)
       const layerWith = (options: object) =>
         MongoDbLock.layer({ url: `mongodb://localhost:${server.port}/d?tls=true`, options })
-      const report = yield* firstReport(layerWith({ tlsAllowInvalidHostnames: true }), Lock.inspect("k"))
+      const report = yield* reportOf(layerWith({ tlsAllowInvalidHostnames: true }))
       assert.match(report, /does not match this host name.* tlsCAFile and tlsAllowInvalidHostnames=true/)
       assert.strictEqual(yield* outcomeAt([server], layerWith({ checkServerIdentity: () => undefined })), "connects")
     }))
