@@ -8,7 +8,7 @@ import { SqlClient } from "effect/sql/SqlClient"
 import { isSqlError, type SqlError } from "effect/sql/SqlError"
 import { dialectOf } from "../../src/backends/sql/pool/client.ts"
 import * as AddedColumns from "../../src/backends/sql/table/addedColumns.ts"
-import { on } from "../support/backends/sqlClients.ts"
+import { on, rewriting } from "../support/backends/sqlClients.ts"
 import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "../support/backends/sqlDatabases.ts"
 import { blocksOf } from "../support/pages/CodeBlock.ts"
 import { read } from "../support/pages/pages.ts"
@@ -155,18 +155,22 @@ for (const [name, isThere, database] of databases) {
           }
         }))
 
-      it.live("a waiting claim goes on after one poll if the resource's first claim is rolled back", () =>
+      it.live("a claim behind the resource's first claim polls, and goes on as soon as that is rolled back", () =>
         Effect.gen(function*() {
           const { register, sql } = yield* setUp
           const inserted = yield* Latch.make()
           const unfinished = Effect.all([register.claim("r", token(2n)), inserted.open, Effect.never])
           const first = yield* Effect.forkChild(sql.withTransaction(unfinished))
           yield* inserted.await
-          let transactions = 0
-          const rollBack = () => ++transactions === 2 ? Fiber.interrupt(first) : Effect.void
-          const second = yield* registerOn(startingTransactionsWith(sql, rollBack), { table: "fences" })
-          yield* second.claim("r", token(1n))
-          assert.strictEqual(transactions, 3, "the blocked attempt, one poll and the second attempt")
+          let [transactions, timesQueued] = [0, 0]
+          const rollBack = () => ++transactions === 4 ? Fiber.interrupt(first) : Effect.void
+          const client = rewriting(startingTransactionsWith(sql, rollBack), (text) => {
+            if (transactions < 4 && /timeout = ('1s'|1)$/.test(text)) timesQueued++
+            return text
+          })
+          yield* (yield* registerOn(client, { table: "fences" })).claim("r", token(1n))
+          assert.strictEqual(timesQueued, 1, "a claim keeps its connection while it is in the row's queue")
+          assert.isBelow(transactions, 10, "the polls go on after the rollback")
         }))
 
       it.live("a claim whose session ends is retried, except in the caller's transaction", () =>

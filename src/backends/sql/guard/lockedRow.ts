@@ -25,29 +25,24 @@ export const whenRowIsFree = Effect.fnUntraced(function*<A, E>(
   work: Effect.Effect<A, E>
 ): Effect.fn.Return<A, E | SqlError> {
   if (hasOneConnection(sql) || (yield* isInTransaction(sql))) return yield* withTypedTransaction(sql, work)
-  while (true) {
-    const result = yield* Effect.result(withTypedTransaction(sql, withShortWait(sql, work)))
+  const queue = withTypedTransaction(sql, withShortWait(sql, work))
+  // SKIP LOCKED can't tell a locked row from a missing one, and PostgreSQL's NOWAIT overlooks an uncommitted insert.
+  // MySQL's poll is a transaction too, because autocommit may be off.
+  const poll = dialectOf(sql) === "pg"
+    ? withTypedTransaction(sql, Effect.andThen(sql.unsafe("SET LOCAL lock_timeout = '1ms'").unprepared, work))
+    : Effect.andThen(withTypedTransaction(sql, sql`${selectRow} FOR UPDATE NOWAIT`), queue)
+  for (let attempts = 0;; attempts++) {
+    const result = yield* Effect.result(attempts % 20 === 0 ? queue : poll)
     if (result._tag === "Success") return result.success
     if (!isSqlError(result.failure) || !isLockTimeout(result.failure)) return yield* Effect.fail(result.failure)
-    for (let polls = 0; polls < 20; polls++) {
-      // The row is locked in real time, even if a test's clock stands still.
-      yield* sleepInRealTime(yield* Random.nextBetween(200, 800))
-      if (!(yield* isLocked(sql, selectRow))) break
-    }
+    // The row is locked in real time, even if a test's clock stands still.
+    yield* sleepInRealTime(yield* Random.nextBetween(200, 800))
   }
 })
 
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
-
-// SKIP LOCKED can't tell a locked row from one whose insert was rolled back. On PostgreSQL an uncommitted insert counts
-// as free, so its waiter queues after each poll. This uses a transaction, because autocommit may be off.
-const isLocked = (sql: SqlClient, selectRow: Fragment): Effect.Effect<boolean, SqlError> =>
-  withTypedTransaction(sql, sql`${selectRow} FOR UPDATE NOWAIT`).pipe(
-    Effect.as(false),
-    Effect.catchIf(isLockTimeout, () => Effect.succeed(true))
-  )
 
 // MySQL can't wait for less than a second, and has no setting that ends with the transaction.
 const withShortWait = <A, E>(sql: SqlClient, work: Effect.Effect<A, E>): Effect.Effect<A, E | SqlError> => {
