@@ -33,7 +33,7 @@ const registerOn = (sql: SqlClient, options?: SqlFence.Options) =>
     (made) => Effect.provideContext(Fence.Register, made)
   )
 
-/** The same client. It evaluates `first` before each transaction, and runs the result as its first step. */
+/** Wraps `sql`, so that each transaction begins with the effect that `first` returns. */
 const startingTransactionsWith = (sql: SqlClient, first: () => Effect.Effect<unknown, SqlError>): SqlClient => {
   const withTransaction = <A, E, R>(work: Effect.Effect<A, E, R>) =>
     Effect.suspend(() => sql.withTransaction(Effect.andThen(first(), work)))
@@ -173,12 +173,26 @@ for (const [name, isThere, database] of databases) {
           assert.isBelow(transactions, 10, "the polls go on after the rollback")
         }))
 
+      const endSessionOf = (sql: SqlClient) =>
+        name === "PostgreSQL"
+          ? sql`SELECT pg_terminate_backend(pg_backend_pid())`
+          : Effect.ignore(sql`KILL CONNECTION_ID()`.unprepared)
+
+      it.live("a retried claim is rejected if a later holder has claimed since its session ended", () =>
+        Effect.gen(function*() {
+          const { open, sql } = yield* setUp
+          const rival = yield* registerOn(yield* open, { table: "fences" })
+          const steps = [endSessionOf(sql), Effect.orDie(rival.claim("r", token(2n)))]
+          const client = startingTransactionsWith(sql, () => steps.shift() ?? Effect.void)
+          const stale = yield* registerOn(client, { table: "fences" })
+          assert.instanceOf(yield* Effect.flip(stale.claim("r", token(1n))), Fence.FenceRejected)
+          yield* rival.within("r", token(2n), Effect.void)
+        }))
+
       it.live("a claim whose session ends is retried, except in the caller's transaction", () =>
         Effect.gen(function*() {
           const { sql } = yield* setUp
-          const endSession = name === "PostgreSQL"
-            ? sql`SELECT pg_terminate_backend(pg_backend_pid())`
-            : Effect.ignore(sql`KILL CONNECTION_ID()`.unprepared)
+          const endSession = endSessionOf(sql)
           let transactions = 0
           const endFirstSession = () => ++transactions === 1 ? endSession : Effect.void
           const register = yield* registerOn(startingTransactionsWith(sql, endFirstSession), { table: "fences" })

@@ -26,16 +26,17 @@ export const whenRowIsFree = Effect.fnUntraced(function*<A, E>(
 ): Effect.fn.Return<A, E | SqlError> {
   if (hasOneConnection(sql) || (yield* isInTransaction(sql))) return yield* withTypedTransaction(sql, work)
   const queue = withTypedTransaction(sql, withShortWait(sql, work))
-  // SKIP LOCKED can't tell a locked row from a missing one, and PostgreSQL's NOWAIT overlooks an uncommitted insert.
-  // MySQL's poll is a transaction too, because autocommit may be off.
+  // A poll fails at once with a lock timeout if the row is locked, and otherwise runs `work`.
   const poll = dialectOf(sql) === "pg"
+    // PostgreSQL tries `work` itself, because a SELECT would not see a row whose insert is still uncommitted.
     ? withTypedTransaction(sql, Effect.andThen(sql.unsafe("SET LOCAL lock_timeout = '1ms'").unprepared, work))
+    // MySQL probes the row first. The probe's transaction releases its row lock even if autocommit is off.
     : Effect.andThen(withTypedTransaction(sql, sql`${selectRow} FOR UPDATE NOWAIT`), queue)
   for (let attempts = 0;; attempts++) {
     const result = yield* Effect.result(attempts % 20 === 0 ? queue : poll)
     if (result._tag === "Success") return result.success
     if (!isSqlError(result.failure) || !isLockTimeout(result.failure)) return yield* Effect.fail(result.failure)
-    // The row is locked in real time, even if a test's clock stands still.
+    // Sleep in real time: under a TestClock that nobody advances, Effect.sleep would never reach the next poll.
     yield* sleepInRealTime(yield* Random.nextBetween(200, 800))
   }
 })

@@ -56,7 +56,7 @@ for (const [name, isThere, database, wordOfBlock, idleSetting] of databases) {
 
         const selecting = yield* Effect.forkChild(admin.unsafe(blockWith("effect_lock_fence")).unprepared)
         const [find = "", end = ""] = blockWith(wordOfBlock).split("\n")
-        // The claim has the newer session. Ending the holder's first would let the claim finish in time.
+        // End the claim's session, which has the higher id, first. Otherwise the claim could finish before it is ended.
         const endSessions = Effect.flatMap(list(find), (rows) =>
           Effect.forEach(
             rows.map(({ pid }) => pid).sort((a, b) => b - a),
