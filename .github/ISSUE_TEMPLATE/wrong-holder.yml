@@ -21,7 +21,7 @@ body:
     attributes:
       label: Versions
       description: effect-lock, effect, Node, the server and its client
-      placeholder: effect-lock 0.18.0, effect 4.2.3, Node 26.15, Redis 7.0.15, ioredis 6.0.0
+      placeholder: effect-lock 0.19.0, effect 4.2.3, Node 26.15, Redis 7.0.15, ioredis 6.0.0
     validations:
       required: true
   - type: textarea
