@@ -277,7 +277,7 @@ describe("the advice to set gracePeriod", () => {
       for (const line of lines) assert.include(line, "set gracePeriod")
     }))
 
-  it.effect.each([["region", 2], ["k", 1]] as const)(
+  it.effect.each([["region", 2], ["k", 0]] as const)(
     "is not given after the loss of a lock: %j",
     ([key, count]) =>
       Effect.gen(function*() {
