@@ -62,6 +62,29 @@ describe("a failed run", () => {
       assert.deepStrictEqual([...linesWith("Error:"), ...linesWith("taken over")], [])
     }))
 
+  it.effect("is no takeover if a standby gets the lock only after the delay, but a crash in its retry is", () =>
+    Effect.gen(function*() {
+      const work = (nth: number) => nth === 1 ? down : nth === 2 ? Effect.never : Effect.void
+      const { begin, linesWith, starts } = yield* job({ retries: 2, retryDelay: "2 minutes" }, work)
+      const a = yield* begin("a")
+      yield* pass(1)
+      const b = yield* begin("b")
+      yield* TestClock.adjust("50 seconds")
+      yield* b.awake.close
+      yield* Fiber.interrupt(a.fiber)
+      yield* pass(1)
+      yield* b.awake.open
+      yield* pass(1)
+      assert.deepStrictEqual([starts.length, linesWith("taken over")], [2, []])
+
+      yield* begin("c")
+      yield* pass(1)
+      yield* b.awake.close
+      yield* pass(1)
+      yield* b.awake.open
+      assert.deepStrictEqual([starts.length, linesWith("taken over").length], [3, 1])
+    }))
+
   it.effect("counts as running during its delay, and as failed after its last retry", () =>
     Effect.gen(function*() {
       const { begin, linesWith, starts } = yield* job({ retries: 1, retryDelay: "2 minutes" })
