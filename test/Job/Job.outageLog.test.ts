@@ -113,6 +113,18 @@ it.effect("no summary stands in for a failure of the work", () =>
     assert.isEmpty(unnamed(jobs, "failed at its tick of 1970-01-01T00:01"))
   }))
 
+it.effect("no summary names a run that an operator has stopped after an outage", () =>
+  Effect.gen(function*() {
+    const { jobs, outageFor, services, unnamed } = yield* busyProcess(5, Effect.sleep("45 seconds"))
+    yield* TestClock.adjust("40 seconds")
+    yield* outageFor(1)
+    yield* TestClock.adjust("75 seconds")
+    assert.strictEqual(yield* Effect.provideContext(Job.stopRun("job0"), services), "Stopping")
+    yield* TestClock.adjust("4 minutes")
+    assert.notInclude(unnamed(jobs, "its run was stopped"), "job0")
+    assert.include(unnamed(jobs, "each of these locks was lost"), "job0")
+  }))
+
 it.effect("a standby logs no long wait, but a caller behind it does", () =>
   Effect.gen(function*() {
     const store = Memory.makeStoreUnsafe()
