@@ -105,7 +105,7 @@ describe.skipIf(!isInstalled("openssl"))("the URLs of hosting services", { concu
       Effect.gen(function*() {
         const hostAndPort = `127.0.0.1:${yield* port(new URL(url).pathname.slice(1))}`
         // A public authority signs the real service's certificate.
-        const root = /(sslmode|ssl)=require/.test(url) ? `&sslrootcert=${(yield* files).cert}` : ""
+        const root = url.includes("sslmode=require") ? `&sslrootcert=${(yield* files).cert}` : ""
         const locks = () =>
           FromUrl.layer(url.replace(/(?<=@)[^/?]+/, hostAndPort) + root as FromUrl.LockUrl, {
             defaults: { ttl: "5 minutes", operationTimeout: "1 minute" }
