@@ -4,12 +4,13 @@
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import { RedisError, type RedisMessage } from "effect/persistence/Redis"
 import * as Queue from "effect/Queue"
 import type * as Scope from "effect/Scope"
 import type { RedisClientOptions } from "redis"
 import type { Reloaded } from "../../support/connection/rotatingTls.ts"
-import type { RedisClient } from "./client.ts"
+import { maxBatchSize, type RedisClient } from "./client.ts"
 import * as EffectRedis from "./effectRedis.ts"
 
 /** Where the connections come from: an application's client, or a URL. */
@@ -35,20 +36,49 @@ export interface Connection {
 export const connect = (source: Source): Effect.Effect<RedisClient, never, Scope.Scope> =>
   Effect.suspend(() => {
     const { keyPrefix = "", socket = {} } = source.options()
-    const reserve = Effect.map(open(source), (connection) => ({
-      send: (...args: ReadonlyArray<string>) => attempt(() => connection.sendCommand(args)),
-      onLost: (listener: () => void) => void connection.on("error", listener)
+    const reserve = Effect.map(open(source), (connection): EffectRedis.Connection => ({
+      send: inBatches((args, onExit) =>
+        void connection.sendCommand(args).then(
+          (reply) => onExit(Exit.succeed(reply)),
+          (cause) => onExit(Exit.fail(new RedisError({ cause })))
+        )
+      ),
+      onLost: (listener) => void connection.on("error", listener)
     }))
     return EffectRedis.connect(
       { reserve, subscribe: (channel) => subscribe(source, channel) },
       {
         endpoint: endpointOf(socket),
         keyPrefix: String(keyPrefix),
+        mayRenameKeys: false,
         isEncrypted: socket.tls === true,
         reloadedTls: source.reloadedTls
       }
     )
   })
+
+/**
+ * node-redis writes all commands of an event loop turn at once, so client and server would take turns instead of working
+ * in parallel. The commands beyond `maxBatchSize` therefore go out in the next turn, all of them and in their order.
+ */
+const inBatches = (send: EffectRedis.Connection["send"]): EffectRedis.Connection["send"] => {
+  let batchSize = 0
+  const nextBatch: Array<Parameters<typeof send>> = []
+  const startNextBatch = (): void => {
+    batchSize = nextBatch.length
+    for (const command of nextBatch.splice(0)) send(...command)
+    if (batchSize > 0) afterWrite(startNextBatch)
+  }
+  return (args, onExit) => {
+    if (batchSize >= maxBatchSize) return void nextBatch.push([args, onExit])
+    send(args, onExit)
+    if (batchSize++ === 0) afterWrite(startNextBatch)
+  }
+}
+
+/** Calls `next` once node-redis has written the commands that it has got so far, which it does in `setImmediate`. */
+// oxlint-disable-next-line no-restricted-globals -- The driver's timer is not Effect's.
+const afterWrite = (next: () => void): void => void setImmediate(next)
 
 const attempt = <A>(send: () => Promise<A>): Effect.Effect<A, RedisError> =>
   Effect.tryPromise({ try: send, catch: (cause) => new RedisError({ cause }) })
