@@ -1,7 +1,13 @@
 /** `distribute`. Several `Locks` on one memory stand for several instances. */
 import { assert, it } from "@effect/vitest"
-import { fenceOf, InvalidLockRequest, lockHealth, type LockUnhealthy } from "effect-lock/promises"
-import { distribute, type HeldPartition, type PartitionsOptions } from "effect-lock/promises/jobs"
+import { detached, fenceOf, InvalidLockRequest, lockHealth, type LockUnhealthy } from "effect-lock/promises"
+import {
+  distribute,
+  type HeldPartition,
+  type PartitionsOptions,
+  type RunningJob,
+  schedule
+} from "effect-lock/promises/jobs"
 import { loseNow } from "effect-lock/promises/testing"
 import { names } from "../support/simulation/Fleet.ts"
 import { aborted, failure, isFree, nameOf, never, watched } from "./calls.ts"
@@ -75,6 +81,52 @@ it("a partition that leaves the list is aborted with its nested calls, and the o
   list = ["b"]
   await pass(60)
   assert.deepStrictEqual([ends, listings, log.lines], [["a"], 2, []])
+})
+
+it.for(["waits", "returns"])("a job ends with its partition, whose work %s, unless it is detached", async (how) => {
+  const [locks, runs] = [instance(), [] as Array<string>]
+  const every = (key: string) => schedule(locks, key, { every: "10s", atMostFor: "1s" }, () => runs.push(key))
+  let list = ["a"]
+  await distribute(locks, "g", { partitions: () => list }, async ({ signal }) => {
+    await Promise.all([every("own"), detached(() => every("detached"))])
+    if (how === "waits") await aborted(signal)
+  })
+  await pass(30)
+  assert.include(runs, "own")
+  list = []
+  await pass(15)
+  runs.length = 0
+  await pass(20)
+  assert.deepStrictEqual([runs, log.lines], [["detached", "detached"], []])
+})
+
+it("a partition keeps its lock until the run of its job has ended", async () => {
+  const locks = instance()
+  const group = await distribute(
+    locks,
+    "g",
+    { partitions: ["a"] },
+    () =>
+      schedule(locks, "sync", { every: "10s", atMostFor: "1m" }, ({ signal }) => aborted(signal).then(() => sleep(3)))
+  )
+  await pass(20)
+  const stopped = watched(group.stop())
+  await pass(2)
+  assert.deepStrictEqual([stopped(), await isFree(instance(), "g/a")], ["pending", false])
+  await pass(2)
+  assert.deepStrictEqual([stopped(), await isFree(instance(), "g/a")], ["undefined", true])
+})
+
+it.for(["throws", "stops it"])("work that schedules a job and %s starts again without that job", async (how) => {
+  const [locks, jobs] = [instance(), [] as Array<RunningJob>]
+  await distribute(locks, "g", { partitions: ["a"] }, async () => {
+    const job = await schedule(locks, "sync", { every: "1h", atMostFor: "1s" }, () => {})
+    if (jobs.push(job) > 1) return
+    if (how === "throws") throw new Error("no work")
+    await job.stop()
+  })
+  await pass(30)
+  assert.deepStrictEqual(jobs.map((job) => job.nextTick() !== undefined), [false, true])
 })
 
 it("the reason of an aborted signal names the partition, because its group goes on", async () => {
