@@ -3,10 +3,11 @@
  * case-insensitive disk, and no name escapes its directory.
  */
 import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
 
 const utf8 = new TextEncoder()
 const plain = /^[a-z0-9_-]*$/
-const escaped = /^(?:[a-z0-9_-]|%[0-9A-F]{2})*$/
+const toEscape = /[^a-z0-9_-]/gu
 
 /** The longest encoded text that is used as it is; longer ones are hashed. */
 export const maxEncodedLength = 200
@@ -17,28 +18,19 @@ export const maxEncodedLength = 200
  * Upper case is escaped because some disks ignore case. `.` is escaped because names like `..`, `.lock` and `nul.txt`
  * have special meanings. If `a` starts with `b`, then `encode(a)` starts with `encode(b)`.
  */
-export const encode = (text: string): string => {
-  if (plain.test(text)) return text
-  let encoded = ""
-  for (const byte of utf8.encode(text)) {
-    const character = String.fromCharCode(byte)
-    encoded += plain.test(character) ? character : `%${byte.toString(16).toUpperCase().padStart(2, "0")}`
-  }
-  return encoded
+export const encode = (text: string): string => plain.test(text) ? text : text.replace(toEscape, escapeCharacter)
+
+const escapeCharacter = (character: string): string => {
+  const code = character.charCodeAt(0)
+  return code < 0x80 ? escapeByte(code) : Array.from(utf8.encode(character), escapeByte).join("")
 }
+
+const escapeByte = (byte: number): string => `%${byte.toString(16).toUpperCase().padStart(2, "0")}`
 
 /** The reverse of `encode`; `undefined` for a text that `encode` never returns. */
 export const decode = (encoded: string): string | undefined => {
-  if (!escaped.test(encoded)) return undefined
-  const bytes: Array<number> = []
-  for (let at = 0; at < encoded.length; at++) {
-    if (encoded[at] === "%") {
-      bytes.push(Number.parseInt(encoded.slice(at + 1, at + 3), 16))
-      at += 2
-    } else bytes.push(encoded.charCodeAt(at))
-  }
-  const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(new Uint8Array(bytes))
-  return encode(text) === encoded ? text : undefined
+  const text = Result.getOrUndefined(Result.try(() => decodeURIComponent(encoded)))
+  return text !== undefined && encode(text) === encoded ? text : undefined
 }
 
 /**
