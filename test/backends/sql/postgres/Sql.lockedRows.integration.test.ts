@@ -4,10 +4,11 @@
  * An operation that must not wait for a transaction runs while it is open, where waiting would hang.
  */
 import { assert, it } from "@effect/vitest"
-import { Duration, Effect, Fiber, Latch } from "effect"
+import { Duration, Effect, Exit, Fiber, Latch } from "effect"
+import { Lock, LockBackend, type LockBackendError, Permits } from "effect-lock"
 import type { SqlClient } from "effect/sql/SqlClient"
 import type { Part } from "../../../../src/internal/common/contract/parts.ts"
-import { failureOf, granted, type Operations, operationsWith } from "../../../support/backends/operations.ts"
+import { failureOf, granted, type Operations, operationsWith, refused } from "../../../support/backends/operations.ts"
 import { inTime, until } from "../../../support/until.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 import {
@@ -32,7 +33,7 @@ const take = (locks: Operations, key: string, part?: Part) => {
   const { acquire, release, renew } = locks.with({ key, part })
   return Effect.map(
     acquire(key),
-    ({ handle }) => ({ key, renew: () => renew(key, handle), release: () => release(key, handle) })
+    ({ handle }) => ({ key, handle, renew: () => renew(key, handle), release: () => release(key, handle) })
   )
 }
 
@@ -71,7 +72,7 @@ const onTwoConnections = (database: Database, limit: string) =>
             return length === count
           })
         ))
-    return { locks: operations(backend), root, waits }
+    return { backend, locks: operations(backend), root, waits }
   })
 
 for (const database of databases()) {
@@ -91,6 +92,80 @@ for (const database of databases()) {
             assert.deepStrictEqual(yield* Fiber.joinAll(writes), all.map(() => outcome))
           })
       )
+
+      it.live("other keys are locked while many releases wait for one row, and all take effect afterwards", () =>
+        Effect.gen(function*() {
+          const { backend, root, waits } = yield* onTwoConnections(database, "250ms")
+          const provide = Effect.provideService(LockBackend, backend)
+          const permit = Permits.make("sem", 5, { ttl: "10 hours", operationTimeout: "1 hour" }).takeScoped(1)
+          const leases = yield* provide(Effect.replicateEffect(permit, 5))
+          const end = yield* lockRows(root, ["sem"])
+          const releases = yield* Effect.forEach(leases, (lease) => waits(1, lease.release))
+          const useOther = (n: number) => Lock.guard(`other-${n}`, { wait: 0 })(Effect.succeed(n))
+          const others = yield* Effect.exit(provide(Effect.forEach([1, 2, 3], useOther, { concurrency: 3 })))
+          yield* end
+          yield* Fiber.joinAll(releases)
+          assert.deepStrictEqual(others, Exit.succeed([1, 2, 3]))
+          assert.isEmpty(yield* provide(Lock.inspect("sem")))
+        }))
+
+      it.live.each([["a lock", undefined], ["permits", of(1, 5)]] as const)(
+        "while a write waits for the row of %s, no other request for it takes the last connection",
+        ([, part]) =>
+          Effect.gen(function*() {
+            const { locks, root, waits } = yield* onTwoConnections(database, "1ms")
+            const first = yield* take(locks, "k", part)
+            const brief = locks.with({ key: "k", part, budget: Duration.millis(300) })
+            const [ownerId, { handle }] = part === undefined ? ["k", first] : ["second", yield* brief.acquire("second")]
+            const end = yield* lockRows(root, ["k"])
+            const release = yield* waits(1, first.release())
+            const writes: ReadonlyArray<Effect.Effect<unknown, LockBackendError>> = [
+              brief.renew(ownerId, handle),
+              brief.release(ownerId, handle)
+            ]
+            for (const write of writes) {
+              const { reason } = yield* failureOf(inTime("the write", write))
+              assert.deepInclude(reason, { _tag: "Throttled", outcome: "none" })
+            }
+            assert.isEmpty(refused(yield* inTime("the attempt", brief.tryAcquire("third"))).holders)
+            yield* end
+            assert.strictEqual(yield* Fiber.join(release), "Released")
+            assert.strictEqual(yield* brief.release(ownerId, handle), part === undefined ? "NotHeld" : "Released")
+          })
+      )
+
+      it.live("while an overdue write waits for one row, a release does not wait for another on the last connection", () =>
+        Effect.gen(function*() {
+          const { locks, root, waits } = yield* onTwoConnections(database, "1ms")
+          const [a, b, free] = [yield* take(locks, "a"), yield* take(locks, "b"), yield* take(locks, "free")]
+          // With this timeout, any earlier write is overdue.
+          const release = ({ handle, key }: Taken) =>
+            locks.with({ key, budget: Duration.nanos(1n) }).release(key, handle)
+          const end = yield* lockRows(root, ["a", "b"])
+          const first = yield* waits(1, a.release())
+          const { reason } = yield* failureOf(inTime("the release", release(b)))
+          assert.deepInclude(reason, { _tag: "Throttled", outcome: "none" })
+          assert.strictEqual(yield* release(free), "Released")
+          yield* end
+          assert.deepStrictEqual([yield* Fiber.join(first), yield* release(b)], ["Released", "Released"])
+        }))
+
+      it.live("a release on a silent connection does not keep another holder from renewing", () =>
+        Effect.gen(function*() {
+          const { open } = yield* setUp(database)
+          const isSilent = yield* Latch.make()
+          const client = intercepting(
+            yield* open,
+            (text, send) => text.includes("owner_id = CASE") ? Effect.andThen(isSilent.open, Effect.never) : send
+          )
+          const locks = operations((yield* partsOn(client, { connections: 2 })).backend)
+          const first = yield* take(locks, "k", of(1, 5))
+          const brief = locks.with({ key: "k", part: of(1, 5), budget: Duration.millis(300) })
+          const { handle } = yield* brief.acquire("second")
+          yield* Effect.forkScoped(first.release())
+          yield* isSilent.await
+          assert.strictEqual((yield* inTime("the renewal", brief.renew("second", handle)))._tag, "Renewed")
+        }))
     })
   }
 
