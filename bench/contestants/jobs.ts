@@ -4,7 +4,6 @@ import { Job, Partitions } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { fromUrl } from "effect-lock/promises/fromUrl"
 import { distribute, schedule } from "effect-lock/promises/jobs"
-import { once } from "node:events"
 import type { Scheduler, Service } from "../harness/jobs.ts"
 
 const options = { atMostFor: "10 minutes", retries: 2 } as const
@@ -22,10 +21,8 @@ export const schedulers: Readonly<Record<string, Scheduler>> = {
 
   "effect-lock/promises": async ({ cron, ids, url, work }) => {
     const locks = fromUrl(url)
-    return distribute(locks, "tenants", { partitions: ids }, async ({ partition: id, signal }) => {
-      const job = await schedule(locks, `sync/${id}`, { ...options, cron, timeZone: "UTC" }, () => work(id))
-      if (!signal.aborted) await once(signal, "abort")
-      await job.stop()
+    return distribute(locks, "tenants", { partitions: ids }, async ({ partition: id }) => {
+      await schedule(locks, `sync/${id}`, { ...options, cron, timeZone: "UTC" }, () => work(id))
     })
   },
 
