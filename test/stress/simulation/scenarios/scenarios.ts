@@ -78,11 +78,13 @@ export const scenarios = {
   "callers that need the same locks in different orders do not deadlock": {
     play: (sources) =>
       Effect.gen(function*() {
-        const { all: [a, b] } = yield* processes(sources, 2)
-        const { guardAll } = sources.Lock
+        const { all: [a, b, rival] } = yield* processes(sources, 3)
+        const { guard, guardAll } = sources.Lock
+        // A call asks for all of its keys at once, so only a held key in the middle makes it keep just the first.
         return yield* ended([
-          yield* Effect.forkChild(a!(guardAll(Effect.void, ["x", "y"])), immediately),
-          yield* Effect.forkChild(b!(guardAll(Effect.void, ["y", "x"])), immediately)
+          yield* Effect.forkChild(rival!(guard(Effect.sleep("10 seconds"), "y")), immediately),
+          yield* Effect.forkChild(a!(guardAll(Effect.void, ["x", "y", "z"])), immediately),
+          yield* Effect.forkChild(b!(guardAll(Effect.void, ["z", "y", "x"])), immediately)
         ])
       })
   },
