@@ -29,21 +29,30 @@ export const untilOuterLoss = (call: InnerCall, release: Effect.Effect<void>): E
   Effect.flatMap(
     Effect.forkDetach(release, { startImmediately: true, uninterruptible: true }),
     // An overdue renewal shows that the server is not healthy, and the waits for many inner locks would add up.
-    (fiber) => fiber.pollUnsafe() ?? awaitRelease(call, fiber, call.lease?.inJeopardy === true ? 0 : lookEvery)
+    (fiber) => awaitUnless(call.client, fiber, () => isInLostWork(call), call.lease?.inJeopardy ? 0 : lookEvery)
   )
 
 const lookEvery = 100
 
-const awaitRelease = (call: InnerCall, release: Fiber.Fiber<void>, millis: number): Effect.Effect<void> =>
-  Effect.flatMap(
-    waitForCallback<void>(call.client, millis, (signal) => release.addObserver(() => signal())),
-    () => release.pollUnsafe() ?? (isInLostWork(call) ? Effect.void : awaitRelease(call, release, lookEvery))
+/** Waits for `fiber` until `mayLeave`, which is first asked after `millis`. */
+export const awaitUnless = (
+  timers: Timers,
+  fiber: Fiber.Fiber<void>,
+  mayLeave: () => boolean,
+  millis: number = lookEvery
+): Effect.Effect<void> =>
+  fiber.pollUnsafe() ?? Effect.flatMap(
+    waitForCallback<void>(timers, millis, (signal) => fiber.addObserver(() => signal())),
+    () => fiber.pollUnsafe() ?? (mayLeave() ? Effect.void : awaitUnless(timers, fiber, mayLeave))
   )
 
 /** Nothing links a scope to the code inside it, so any older lease counts whose scope is stopping. */
-const isInLostWork = ({ context, lease, since, timer }: InnerCall): boolean => {
+export const isInLostWork = (
+  { context, lease, since, timer }: InnerCall,
+  counts: (loss: LockLost) => boolean = mayHaveNextHolder
+): boolean => {
   const isOtherLoss = (error: Error | undefined): boolean =>
-    error instanceof LockLost && mayHaveNextHolder(error) && error !== lease?.loss()
+    error instanceof LockLost && counts(error) && error !== lease?.loss()
   const mayEnclose = (other: HeldLease): boolean =>
     other.grantedAt.monotonic <= since && isScopeStopping(other) && isOtherLoss(other.loss())
   return isStoppingFor(Context.get(context, CurrentLeaseContext), isOtherLoss) ||
