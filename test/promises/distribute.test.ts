@@ -201,3 +201,25 @@ it.for<[field: string, name: string, options: unknown]>([
   const error = await failure(distribute(instance(), name, options as PartitionsOptions, never))
   assert.strictEqual(error instanceof InvalidLockRequest && error.field, field)
 })
+
+it.for(["while it runs", "while it stops"])("a partition that is lost %s ends its job's gracePeriod", async (when) => {
+  const locks = instance()
+  const signals: Array<AbortSignal> = []
+  const options = { every: "10s", atMostFor: "1h", gracePeriod: "10m" } as const
+  const group = await distribute(
+    locks,
+    "g",
+    { partitions: ["a"] },
+    () => schedule(locks, "job", options, ({ signal }) => signals.push(signal) && aborted(signal))
+  )
+  await pass(20)
+  if (when === "while it stops") void group.stop()
+  await pass(5)
+  assert.deepStrictEqual(signals.map(({ aborted }) => aborted), [false])
+  const loss = loseNow(locks, "g/a")
+  await pass(1)
+  await loss
+  assert.isTrue(signals[0]!.aborted)
+  void group.stop()
+  await pass(700)
+})
