@@ -1,5 +1,5 @@
 /**
- * Redis and PostgreSQL replace a job's record with one request. Each test has a history in which that request could
+ * Redis and SQL replace a job's record with one request. Each test has a history in which that request could
  * repeat or lose a tick. A wrapper stands for an instance that breaks and takes the record's lock, as the latest release
  * does.
  */
@@ -18,8 +18,8 @@ import {
 } from "../../src/internal/common/contract/replaceHolder.ts"
 import { recordKeyOf } from "../../src/internal/job/storage/format.ts"
 import { isInstalled } from "../support/backends/redisLocks.ts"
-import { locksOn, on } from "../support/backends/sqlClients.ts"
-import { postgresDatabase } from "../support/backends/sqlDatabases.ts"
+import { locksOn, on, type Open } from "../support/backends/sqlClients.ts"
+import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "../support/backends/sqlDatabases.ts"
 import { immediately } from "../support/immediately.ts"
 import { countingRelay } from "../support/servers/countingRelay.ts"
 import { hasPostgres } from "../support/servers/PostgresServer.ts"
@@ -40,10 +40,17 @@ const onPool = Effect.gen(function*() {
   const pool = new Pool({ ...address, host: "127.0.0.1", user: "postgres" })
   return Context.get(yield* Layer.build(FromClient.layer(pool)), LockBackend)
 })
+const onNew = Effect.fnUntraced(function*(database: Effect.Effect<Open, unknown, Scope.Scope>) {
+  const root = yield* Effect.flatten(database)
+  yield* on(root)(Sql.migrate())
+  return yield* locksOn(root)
+})
 const servers: ReadonlyArray<readonly [string, boolean, Effect.Effect<Backend, unknown, Scope.Scope>]> = [
   ["Redis", isInstalled("redis-server"), Effect.flatMap(redisServer(), ({ url }) => connect(url))],
-  ["PostgreSQL", hasPostgres, Effect.flatMap(postgres, (root) => locksOn(root))],
-  ["a pg Pool", hasPostgres, onPool]
+  ["PostgreSQL", hasPostgres, onNew(postgresDatabase())],
+  ["a pg Pool", hasPostgres, onPool],
+  ...mysqls.map((mysql) => [mysql.name, mysql.isThere, onNew(mysqlDatabase(mysql))] as const),
+  ["SQLite", true, onNew(sqliteDatabase)]
 ]
 const inThreeSteps = (real: Backend) => LockBackend.make({ ...real, break: (request) => real.break!(request) })
 const recordIn = (backend: Backend) => Effect.map(backend.inspect({ key, budget }), ([holder]) => holder)
@@ -125,6 +132,18 @@ for (const [name, isThere, server] of servers) {
         yield* real.break!({ key, ownerId, now: true, budget })
         assert.strictEqual((yield* replace(start!))._tag, "Held")
         assert.isUndefined(yield* recordIn(real))
+      }))
+
+    it.live("is replaced by only one of the rivals that have read it", () =>
+      Effect.gen(function*() {
+        const real = yield* server
+        yield* runsUntil(real, "20T12:00", "since")
+        const request = { key, budget, replaces: (yield* recordIn(real))!.ownerId, ttl: Duration.days(1), metadata: {} }
+        const ids = ["a", "b", "c", "d"]
+        const replace = (ownerId: string) => replacerOf(real)!({ ...request, ownerId })
+        const replies = yield* Effect.forEach(ids, replace, { concurrency: "unbounded" })
+        const winners = ids.filter((_, index) => replies[index]!._tag === "Acquired").map((id) => `closed:${id}`)
+        assert.deepStrictEqual(winners, [(yield* recordIn(real))?.ownerId])
       }))
 
     // With `ifCrashed: "skip"`, an instance that takes its own start for another's drops the tick.

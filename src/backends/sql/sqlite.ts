@@ -37,6 +37,7 @@ export const make = (send: Send, namespace: string, table: string): Store<Snapsh
     release: (key, owner, token) => tryUpdate("release", { key, owner, token: token ?? "" }),
     startCooldown: (key, owner, token, cooldownOwner, millis) =>
       tryUpdate("startCooldown", { key, owner, token, cooldownOwner, millis }),
+    replace: (terms, previousOwner) => tryUpdate("replace", { ...terms, previousOwner }),
     addTombstone: (key, tombstone) => run("addTombstone", { key, tombstone }),
     drain: (key, owner) => tryUpdate("drain", { key, owner }),
     free: (key, owner) => tryUpdate("free", { key, owner }),
@@ -89,6 +90,9 @@ WHERE ${matchesKey} AND owner_id = :owner AND (:token = '' OR token = #token) RE
     `UPDATE {table} SET expires_at = CASE owner_id WHEN :cooldownOwner THEN expires_at ELSE ${now} + #millis END,
   owner_id = :cooldownOwner, draining = 1
 WHERE ${matchesKey} AND owner_id IN (:owner, :cooldownOwner) AND token = #token AND expires_at > ${now} RETURNING 1`,
+  replace: `UPDATE {table} SET token = max(token + ${tokensPerGrant}, ${now} * 1000), owner_id = :owner,
+  expires_at = ${now} + #ttl, acquired_at = ${now}, draining = 1, metadata = :metadata
+WHERE ${matchesKey} AND owner_id IN (:previousOwner, :owner) AND expires_at > ${now} RETURNING 1`,
   addTombstone: `INSERT INTO {table} AS l (namespace, name, token, owner_id, expires_at, acquired_at, dead, dead_since)
 VALUES (:namespace, :key, 0, NULL, ${now}, ${now}, :tombstone, ${now})
 ON CONFLICT (namespace, name) DO UPDATE SET

@@ -16,6 +16,7 @@ export const withBusyRetries = (operations: Operations): Operations => ({
   tryAcquire: (request) => retryWhileLocked(operations.tryAcquire(request), lockWait(request.budget)),
   renew: (request) => retryWhileLocked(operations.renew(request), lockWait(request.budget)),
   release: (request) => retryWhileLocked(operations.release(request), lockWait(request.budget)),
+  replaceHolder: (request) => retryWhileLocked(operations.replaceHolder(request), lockWait(request.budget)),
   // The lock core does not retry `inspect`, `status` or `break`, so they wait longer here.
   inspect: (request) => retryWhileLocked(operations.inspect(request), Duration.toMillis(request.budget) / 2),
   status: (request) => retryWhileLocked(operations.status(request), Duration.toMillis(request.budget) / 2),
