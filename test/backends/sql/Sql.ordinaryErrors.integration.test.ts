@@ -25,6 +25,12 @@ it("MySQL's blocked account is a refused login, and its blocked host is retried"
   assert.isTrue(isRetryable)
 })
 
+it("mysql2's refusal to send a password without TLS names the remedy", () => {
+  const { _tag, detail } = reasonFor({ code: "PUBLIC_KEY_RETRIEVAL_NOT_ALLOWED", fatal: true })
+  assert.strictEqual(_tag, "Unauthorized")
+  assert.include(detail, "ssl-mode=REQUIRED")
+})
+
 describe.skipIf(!isInstalled("mariadbd"))("on MariaDB", () => {
   // The shared tablespace can't grow, so it stands for a small disk.
   const server = oncePerFile(mariadbServer("--innodb-data-file-path=ibdata1:12M", "--max-password-errors=1"))
