@@ -1,5 +1,7 @@
 /** `distribute`. Several `Locks` on one memory stand for several instances. */
 import { assert, it } from "@effect/vitest"
+import { Effect, Layer } from "effect"
+import { LockBackend } from "effect-lock"
 import { detached, fenceOf, InvalidLockRequest, lockHealth, type LockUnhealthy } from "effect-lock/promises"
 import {
   distribute,
@@ -11,7 +13,7 @@ import {
 import { loseNow } from "effect-lock/promises/testing"
 import { names } from "../support/simulation/Fleet.ts"
 import { aborted, failure, isFree, nameOf, never, watched } from "./calls.ts"
-import { instance, log, pass, sleep, useInstances } from "./instances.ts"
+import { instance, log, memory, pass, sleep, useInstances } from "./instances.ts"
 
 useInstances()
 
@@ -222,4 +224,36 @@ it.for(["while it runs", "while it stops"])("a partition that is lost %s ends it
   assert.isTrue(signals[0]!.aborted)
   void group.stop()
   await pass(700)
+})
+
+it("in an outage, the stop of a lost partition's job waits for the run, but not for the server", async () => {
+  let isCutOff = false
+  const unlessCutOff = <A, E>(request: Effect.Effect<A, E>) => Effect.suspend(() => isCutOff ? Effect.never : request)
+  const backend = Effect.flatMap(LockBackend, (real) =>
+    LockBackend.make({
+      ...real,
+      tryAcquire: (request) => unlessCutOff(real.tryAcquire(request)),
+      renew: (request) => unlessCutOff(real.renew(request)),
+      release: (request) => unlessCutOff(real.release(request))
+    }))
+  const locks = instance(Layer.provide(Layer.effect(LockBackend, backend), memory))
+  const times = { lost: NaN, runEnded: NaN, stopped: NaN }
+  const group = await distribute(locks, "g", { partitions: ["a"] }, async ({ signal }) => {
+    const job = await schedule(locks, "job", { every: "1h", atMostFor: "10m" }, async (run) => {
+      isCutOff = true
+      await aborted(run.signal)
+      await sleep(1)
+      times.runEnded = Date.now()
+    })
+    await aborted(signal)
+    times.lost = Date.now()
+    await job.stop()
+    times.stopped = Date.now()
+  })
+  await pass(60)
+  assert.strictEqual(times.runEnded - times.lost, 1000)
+  assert.closeTo(times.stopped - times.runEnded, 100, 100)
+  isCutOff = false
+  void group.stop()
+  await pass(60)
 })

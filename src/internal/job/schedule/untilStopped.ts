@@ -6,6 +6,7 @@ import * as Fiber from "effect/Fiber"
 import type { LockBackend } from "../../../LockBackend.ts"
 import { BackendState } from "../../lock/backendState.ts"
 import { awaitUnless, isInLostWork } from "../../lock/holding/innerRelease.ts"
+import { PartitionContext } from "../run/grace.ts"
 import { JobState } from "../state.ts"
 
 /**
@@ -24,7 +25,8 @@ export const untilStopped = <I, A, E, R>(
     const client = BackendState.of(Context.getUnsafe(fiber.context, tag), "acquire")
     if (!(client instanceof BackendState)) return ticks
     const timer = client.timerOf(fiber, fiber.getRef(Clock.Clock))
-    const call = { client, timer, context: fiber.context, since: timer.now().monotonic }
+    const context = fiber.getRef(PartitionContext) ?? fiber.context
+    const call = { client, timer, context, since: timer.now().monotonic }
     const mayLeave = (): boolean =>
       isInLostWork(call, ({ reason }) => reason === "Expired") &&
       !JobState.of(client).runs.values().some((run) => run.key === key)
