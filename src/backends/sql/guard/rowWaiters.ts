@@ -72,7 +72,10 @@ export const awaitRow = Effect.fnUntraced(function*<E>(
   for (let slot = short; !(yield* tryInSlot(slot)); slot = long) yield* pause
 })
 
-/** The right to a connection, to wait for a row for up to `seconds`. It goes round-robin by row, and not by waiter. */
+/**
+ * Lets one waiter at a time use a connection, and wait in the database for up to `seconds`. The slot passes round-robin
+ * from row to row, so a row with many waiters can't starve the other rows.
+ */
 interface Slot {
   readonly seconds: number
   /** In milliseconds. */

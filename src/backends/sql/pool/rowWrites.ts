@@ -65,7 +65,10 @@ export class RowWrites {
     return row !== undefined && row.writes >= this.maxPerRow ? row : undefined
   }
 
-  /** Whether writes that were sent before `time` leave only one connection free. Rows are roughly in that order. */
+  /**
+   * Whether writes that were sent before `time` still occupy all connections but one. To stay cheap, the search stops at
+   * the first row with a newer write. It can so miss an overdue write, because `rows` is ordered by each row's first one.
+   */
   private isCrowded(time: number): boolean {
     let overdue = 0
     for (const { since, writes } of this.rows.values()) {
@@ -139,7 +142,7 @@ interface Row {
   since: number
   /** When a check last found the row locked, unless a write has ended since. */
   lockedAt: number
-  /** Completes when the next write ends. */
+  /** Wakes the requests that wait in `awaitRoom`, as soon as one of this row's writes ends. */
   hasRoom: Deferred.Deferred<void> | undefined
 }
 

@@ -16,7 +16,10 @@ import type { Job } from "../options.ts"
 import { stoppedRunKeyOf } from "../storage/format.ts"
 import { type CallError, holderOf } from "../storage/inspectAndBreak.ts"
 
-/** Holds the second lock (the mark) if the server has refused a renewal. Interrupt this when the work has ended. */
+/**
+ * If the server has refused to renew a run's lease, as after an operator's stop, holds a second lock (the mark) that
+ * shows operators that the run goes on. Interrupt this effect when the run's work has ended, which releases the mark.
+ */
 export const markIfRunOutlivesStop = (job: Job, { reason }: LockLost): Effect.Effect<void> => {
   if (!job.canRecord || (reason !== "Gone" && reason !== "Taken")) return Effect.void
   // Most runs stop during this delay, and never take the second lock. The delay is at most a quarter of the ttl, so
