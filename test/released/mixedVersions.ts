@@ -43,35 +43,33 @@ const testbedOf = (testbed: Omit<ServerUrl, "backend">): Testbed => ({
   ttl: testbed.scheme === "gs" ? 10_000 : 6000
 })
 
-/** The servers that every version supports. */
-const common = [
-  ...urls.filter(({ scheme }) => scheme !== "redis+sentinel" && scheme !== "k8s"),
-  { scheme: "k8s", isInstalled: true, url: Effect.map(kubernetesServer(), ({ url }) => url) }
-].map(testbedOf)
+/**
+ * Creates the servers of one test file: those for exclusive locks, and those for permits and read locks. Two files can
+ * share this module in one process, so servers at its top level would end with the first file.
+ */
+const testbedsOfFile = () => {
+  const common = [
+    ...urls.filter(({ scheme }) => scheme !== "redis+sentinel" && scheme !== "k8s"),
+    { scheme: "k8s", isInstalled: true, url: Effect.map(kubernetesServer(), ({ url }) => url) }
+  ].map(testbedOf)
+  const stores = recordStores.filter(({ server }) => isTried(server)).map(({ isInstalled, scheme, server }) =>
+    testbedOf({ scheme, isInstalled, url: Effect.map(server.start, ({ port }) => server.url(port)) })
+  )
+  const sharing = common
+    .filter(({ scheme }) => ["redis", "sqlite", "postgres", "mysql"].includes(scheme))
+    .flatMap((testbed) => testbed.scheme === "postgres" ? [testbed, withPolling(testbed)] : [testbed])
+  const cluster = testbedOf({
+    scheme: "redis+cluster",
+    isInstalled: isInstalled("redis-server"),
+    url: Effect.map(redisCluster, ({ url }) => url)
+  })
+  return { forLocks: [...common, ...stores], forParts: [...sharing, ...stores, cluster] }
+}
 
-const stores = recordStores.filter(({ server }) => isTried(server)).map(({ isInstalled, scheme, server }) =>
-  testbedOf({ scheme, isInstalled, url: Effect.map(server.start, ({ port }) => server.url(port)) })
-)
-
-/** The servers on which this version has parts, apart from the stores. */
-const sharing = common.filter(({ scheme }) => ["redis", "sqlite", "postgres", "mysql"].includes(scheme)).flatMap((
-  testbed
-) =>
-  testbed.scheme !== "postgres" ? [testbed] : [
-    testbed,
-    {
-      ...testbed,
-      scheme: "postgres-polling",
-      url: Effect.map(testbed.url, (url) => url.replace("listen", "poll&namespace=polling"))
-    }
-  ]
-)
-
-/** Parts came later here than on the other servers. */
-const cluster = testbedOf({
-  scheme: "redis+cluster",
-  isInstalled: isInstalled("redis-server"),
-  url: Effect.map(redisCluster, ({ url }) => url)
+const withPolling = (postgres: Testbed): Testbed => ({
+  ...postgres,
+  scheme: "postgres-polling",
+  url: Effect.map(postgres.url, (url) => url.replace("listen", "poll&namespace=polling"))
 })
 
 const part = { permits: 2, limit: 3 }
@@ -115,9 +113,8 @@ const [oldVersion, folder] = latest
 /** Registers the tests on some of the servers. */
 export const testMixedVersions = (servers: "Redis and PostgreSQL" | "the others"): void => {
   const isChosen = ({ scheme }: Testbed) => isOfNpmTest(scheme) === (servers === "Redis and PostgreSQL")
-  const testbeds = [...common, ...stores].filter(isChosen)
-  /** The servers that have parts. */
-  const shared = [...sharing, ...stores, cluster].filter(isChosen)
+  const { forLocks, forParts } = testbedsOfFile()
+  const [testbeds, shared] = [forLocks.filter(isChosen), forParts.filter(isChosen)]
   // A process renews nothing while it loads a driver, so both load all of them before they take a lock.
   const versions = oncePerFile(Effect.tap(startBoth(oldVersion, folder), loadDrivers([...testbeds, ...shared])))
 
