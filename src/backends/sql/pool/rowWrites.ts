@@ -7,12 +7,14 @@
  * silent connection. If the row is locked, requests for its key are refused. While overdue writes leave only one
  * connection free, the writes of other keys also make that check first, unless they renew a lease.
  *
- * A refused request has sent no write, and the core retries it. It can starve only behind back-to-back transactions
- * that each outlast a third of its timeout, while other writes keep coming first.
+ * A refused request has sent no write, and the core retries it. Behind back-to-back transactions, other writes could
+ * come first each time, and a renewal would starve. So while overdue writes get through to a row, its renewals may wait
+ * there on the last connection too.
  */
 import * as Deferred from "effect/Deferred"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import { monotonic, monotonicOf } from "../../../Lease.ts"
 import { type Failure, isLockTimeout } from "../errors.ts"
@@ -22,6 +24,8 @@ import { rowLockedError } from "../reasons.ts"
 /** The writes of one backend that are in flight, and may be waiting for their rows. */
 export class RowWrites {
   private readonly rows = new Map<string, Row>()
+  /** When an overdue write last succeeded, by key, the oldest first. It has at most one key for each connection. */
+  private readonly lateSuccesses = new Map<string, number>()
   private readonly maxPerRow: number
   private readonly awaitUnlockedRow: PlainOperations["awaitUnlockedRow"]
 
@@ -35,7 +39,7 @@ export class RowWrites {
   send<A>(request: Request, write: Effect.Effect<A, Failure>): Effect.Effect<A, Failure> {
     if (this.maxPerRow === Infinity) return write
     return Effect.flatMap(monotonic, (now) => {
-      const sent = this.sendRenewal(request, write)
+      const sent = this.sendWhenRoom(request, write)
       const checksFirst = this.fullRow(request.key) === undefined && this.isCrowded(now - patienceOf(request))
       return checksFirst ? Effect.andThen(this.awaitUnlockedRow(request.key, lockWait(request.budget)), sent) : sent
     })
@@ -44,9 +48,10 @@ export class RowWrites {
   /** Like `send`, but ignores the writes of other keys, because a lease must not depend on their transactions. */
   sendRenewal<A>(request: Request, write: Effect.Effect<A, Failure>): Effect.Effect<A, Failure> {
     if (this.maxPerRow === Infinity) return write
-    return Effect.suspend(() => {
-      const sent = this.counted(request.key, write)
-      return this.fullRow(request.key) === undefined ? sent : Effect.andThen(this.awaitRoom(request), sent)
+    return Effect.flatMap(monotonic, (now) => {
+      const lateSuccess = this.lateSuccesses.get(request.key) ?? -Infinity
+      const writesGetThrough = now < lateSuccess + Duration.toMillis(request.budget)
+      return writesGetThrough ? this.counted(request, write) : this.sendWhenRoom(request, write)
     })
   }
 
@@ -58,6 +63,13 @@ export class RowWrites {
       monotonic,
       (now) => now >= row.since + patienceOf(request) ? this.isLocked(row, request) : notBlocked
     )
+  }
+
+  private sendWhenRoom<A>(request: Request, write: Effect.Effect<A, Failure>): Effect.Effect<A, Failure> {
+    return Effect.suspend(() => {
+      const sent = this.counted(request, write)
+      return this.fullRow(request.key) === undefined ? sent : Effect.andThen(this.awaitRoom(request), sent)
+    })
   }
 
   private fullRow(key: string): Row | undefined {
@@ -78,16 +90,19 @@ export class RowWrites {
     return false
   }
 
-  private counted<A>(key: string, write: Effect.Effect<A, Failure>): Effect.Effect<A, Failure> {
+  private counted<A>(request: Request, write: Effect.Effect<A, Failure>): Effect.Effect<A, Failure> {
+    const { key } = request
     return Effect.acquireUseRelease(
       Effect.clockWith((clock) => {
         const row = this.rows.getOrInsertComputed(key, newRow)
         row.writes++
         row.since = monotonicOf(clock)
-        return Effect.succeed(row)
+        return Effect.succeed({ row, clock, overdueAt: row.since + patienceOf(request) })
       }),
       () => write,
-      (row) => {
+      ({ clock, overdueAt, row }, exit) => {
+        const now = monotonicOf(clock)
+        if (now >= overdueAt && Exit.isSuccess(exit)) this.recordLateSuccess(key, now)
         const { hasRoom } = row
         if (--row.writes === 0) this.rows.delete(key)
         row.lockedAt = -Infinity
@@ -95,6 +110,13 @@ export class RowWrites {
         return hasRoom === undefined ? Effect.void : Deferred.succeed(hasRoom, undefined)
       }
     )
+  }
+
+  private recordLateSuccess(key: string, now: number): void {
+    const { lateSuccesses } = this
+    lateSuccesses.delete(key)
+    if (lateSuccesses.size > this.maxPerRow) lateSuccesses.delete(lateSuccesses.keys().next().value!)
+    lateSuccesses.set(key, now)
   }
 
   private awaitRoom(request: Request, deadline = Infinity): Effect.Effect<void, Failure> {

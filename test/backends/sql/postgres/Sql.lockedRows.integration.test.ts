@@ -134,6 +134,31 @@ for (const database of databases()) {
           })
       )
 
+      it.live("while releases get through between transactions, a renewal waits at its row and does not starve", () =>
+        Effect.gen(function*() {
+          const { locks, root, waits } = yield* onTwoConnections(database, "1ms")
+          const permits = locks.with({ key: "k", part: of(1, 5) })
+          const [a, b, c] = yield* Effect.forEach(["a", "b", "c"], (ownerId) => permits.acquire(ownerId))
+          // With this timeout, any write is overdue.
+          const hasty = permits.with({ budget: Duration.nanos(1n) })
+          const endFirst = yield* lockRows(root, ["k"])
+          const first = yield* waits(1, hasty.release("a", a!.handle))
+          yield* endFirst
+          yield* Fiber.join(first)
+
+          const endSecond = yield* lockRows(root, ["k"])
+          const release = yield* waits(1, permits.release("b", b!.handle))
+          // No write has got through within this renewal's timeout, so the transaction may be a long one.
+          const { reason } = yield* failureOf(inTime("the renewal", hasty.renew("c", c!.handle)))
+          assert.deepInclude(reason, { _tag: "Throttled", outcome: "none" })
+          const renewal = yield* waits(2, permits.renew("c", c!.handle))
+          yield* endSecond
+          assert.deepStrictEqual(
+            [yield* Fiber.join(release), (yield* Fiber.join(renewal))._tag],
+            ["Released", "Renewed"]
+          )
+        }))
+
       it.live("while an overdue write waits for one row, a release does not wait for another on the last connection", () =>
         Effect.gen(function*() {
           const { locks, root, waits } = yield* onTwoConnections(database, "1ms")
