@@ -10,7 +10,8 @@
 import { Deferred, Effect, Exit, type Scope, Semaphore } from "effect"
 import { type ChildProcess, spawn } from "node:child_process"
 import { createSocket } from "node:dgram"
-import { existsSync, mkdtempSync, rmSync } from "node:fs"
+import { existsSync, mkdtempSync } from "node:fs"
+import { rm } from "node:fs/promises"
 import { createServer } from "node:net"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
@@ -123,7 +124,8 @@ export const serverProcess = (options: ServerOptions): Effect.Effect<ServerProce
   Effect.gen(function*() {
     const directory = yield* Effect.acquireRelease(
       Effect.sync(() => mkdtempSync(path.join(tmpdir(), `effect-lock-${options.name}-`))),
-      (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
+      // Removing a database's files can take seconds. `rmSync` would make the requests of concurrent tests time out.
+      (folder) => Effect.promise(() => rm(folder, { recursive: true, force: true }))
     )
     const running: Running = { child: undefined, output: "" }
     const { kill, stop } = options.endedBy ?? { stop: "SIGTERM", kill: "SIGKILL" }
