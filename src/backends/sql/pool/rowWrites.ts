@@ -24,7 +24,10 @@ import { rowLockedError } from "../reasons.ts"
 /** The writes of one backend that are in flight, and may be waiting for their rows. */
 export class RowWrites {
   private readonly rows = new Map<string, Row>()
-  /** When an overdue write last succeeded, by key, the oldest first. It has at most one key for each connection. */
+  /**
+   * For each key, the time at which an overdue write last succeeded. Such a success shows that the row passes from one
+   * transaction to the next, so a renewal may wait for it. The map keeps only the latest keys, one per connection.
+   */
   private readonly lateSuccesses = new Map<string, number>()
   private readonly maxPerRow: number
   private readonly awaitUnlockedRow: PlainOperations["awaitUnlockedRow"]
@@ -45,7 +48,10 @@ export class RowWrites {
     })
   }
 
-  /** Like `send`, but ignores the writes of other keys, because a lease must not depend on their transactions. */
+  /**
+   * Like `send`, but ignores the writes of other keys, because a lease must not depend on their transactions. If an
+   * overdue write to the same row has succeeded within the renewal's timeout, the renewal may use the last connection.
+   */
   sendRenewal<A>(request: Request, write: Effect.Effect<A, Failure>): Effect.Effect<A, Failure> {
     if (this.maxPerRow === Infinity) return write
     return Effect.flatMap(monotonic, (now) => {
@@ -79,7 +85,7 @@ export class RowWrites {
 
   /**
    * Whether writes that were sent before `time` still occupy all connections but one. To stay cheap, the search stops at
-   * the first row with a newer write. It can so miss an overdue write, because `rows` is ordered by each row's first one.
+   * the first row with a newer write. It can miss an overdue write, because `rows` is in order of first writes.
    */
   private isCrowded(time: number): boolean {
     let overdue = 0
